@@ -1,36 +1,36 @@
 #!/bin/sh
-# Installs what lies beside this script, below /usr/local. Needs no network and starts nothing.
+# Installs the extracted release archive under /usr/local. Works offline and does not start the daemon.
 #
 #   ./install.sh
 #
-# PREFIX names another place than /usr/local, and DESTDIR puts it all beneath another root. Run again, it replaces the
-# programs; a running daemon goes on with the old ones until it is restarted, and containers go on through that.
+# PREFIX overrides /usr/local, and DESTDIR sets an alternate root directory. Running the script again replaces the
+# binaries. A running daemon uses the old version until it is restarted; containers keep running during the restart.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+script_dir=$(cd "$(dirname "$0")" && pwd)
 prefix=${PREFIX:-/usr/local}
 root=${DESTDIR:-}
 
-[ -x "$here/bin/swarmd" ] || {
-    echo "install.sh: there is no $here/bin/swarmd: unpack an archive of  cargo xtask package  and run the script in it" >&2
+[ -x "$script_dir/bin/swarmd" ] || {
+    echo "install.sh: $script_dir/bin/swarmd not found; extract an archive built by 'cargo xtask package' and run its install.sh" >&2
     exit 1
 }
 
-cd "$here"
+cd "$script_dir"
 find bin share -type f | while read -r file; do
     mode=0644
     [ ! -x "$file" ] || mode=0755
     mkdir -p "$root$prefix/$(dirname "$file")"
-    # In one step, so that no half program is ever there and a running one is not written to.
+    # Replace the file atomically, to avoid exposing a partial binary or overwriting a running executable.
     install -m "$mode" "$file" "$root$prefix/$file.new"
     mv -f "$root$prefix/$file.new" "$root$prefix/$file"
 done
 mkdir -p "$root/etc/systemd/system"
 sed "s|/usr/local/bin/|$prefix/bin/|" lib/systemd/system/swarmd.service >"$root/etc/systemd/system/swarmd.service"
 
-echo "installed below $root$prefix: $(ls bin | tr '\n' ' ')"
+echo "installed to $root$prefix: $(ls bin | tr '\n' ' ')"
 if [ -z "$root" ] && [ -d /run/systemd/system ]; then
     systemctl daemon-reload
-    echo "start it with:  systemctl enable --now swarmd"
+    echo "start the daemon with: systemctl enable --now swarmd"
 else
-    echo "start it with:  $prefix/bin/swarmd"
+    echo "start the daemon with: $prefix/bin/swarmd"
 fi

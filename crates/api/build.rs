@@ -1,4 +1,4 @@
-//! Compiles `proto/` with a pure Rust compiler: a fresh machine has no `protoc`.
+//! Compiles `proto/` with a pure Rust compiler, so the build does not require `protoc`.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -22,25 +22,25 @@ const FILES: [&str; 13] = [
     "usage.proto",
 ];
 
-/// Type of `Task.spec` in the code: a `TaskSpec` that the tasks of a service share in memory.
+/// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
 const INTERNED_TEMPLATE: &str = ".swarm.v1.InternedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
     println!("cargo:rerun-if-changed={}", root.display());
     let mut descriptors = protox::compile(FILES, [root])?;
-    // `rpc` reads the list of all calls from this file.
+    // The `rpc` module reads the method list from this file.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     intern_templates(&mut descriptors)?;
     tonic_prost_build::configure()
         .extern_path(INTERNED_TEMPLATE, "crate::interned::Interned<crate::TaskSpec>")
-        // These messages hold secrets and keys, so `redact` writes their `Debug` by hand.
+        // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
             [
                 "SecretSpec",
                 "ConfigSpec",
-                "EngineBytes",
+                "EngineChunk",
                 "SecretAssignment",
                 "RootCa",
                 "RootRotation",
@@ -58,18 +58,17 @@ fn main() -> Result<(), Box<dyn Error>> {
             ]
             .map(|m| format!(".swarm.v1.{m}")),
         )
-        // Without boxes every object would be as large as the largest kind.
+        // Box the variants so that an `Object` is not as large as its largest variant.
         .boxed(".swarm.v1.Object.object")
         .btree_map(".")
         .bytes(".swarm.v1.BlobChunk")
-        .bytes(".swarm.v1.EngineBytes")
-        .bytes(".swarm.v1.AssignmentsMessage.alike")
+        .bytes(".swarm.v1.EngineChunk")
+        .bytes(".swarm.v1.AssignmentsMessage.shared_changes")
         .compile_fds(descriptors)?;
     Ok(())
 }
 
-/// Gives `Task.spec` a type of its own, the same on the wire: the language of `proto/` cannot say that
-/// messages are shared in memory.
+/// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.
 fn intern_templates(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     for file in &mut descriptors.file {
         if let Some(template) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {
@@ -78,8 +77,9 @@ fn intern_templates(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn E
         }
     }
     let mut messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
-    let task = messages.find(|m| m.name() == "Task").ok_or("there is no message Task")?;
-    let spec = task.field.iter_mut().find(|f| f.name() == "spec").ok_or("a Task has no spec")?;
+    let task = messages.find(|m| m.name() == "Task").ok_or("message Task not found")?;
+    let spec =
+        task.field.iter_mut().find(|f| f.name() == "spec").ok_or("field Task.spec not found")?;
     spec.type_name = Some(INTERNED_TEMPLATE.to_owned());
     Ok(())
 }

@@ -1,14 +1,14 @@
 #!/bin/sh
-# Makes the image busybox:latest from Debian's busybox-static, as a docker archive.
+# Builds busybox:latest as a Docker archive from Debian's busybox-static package.
 #
 #   deploy/demo/busybox.sh OUT.tar
 #
-# The same busybox binary always gives the same bytes, and so the same digest on every node.
-# Tests, benchmarks and examples use this image; nothing is downloaded when busybox-static is
-# installed already.
+# The build is reproducible: the same busybox binary produces the same digest on every node.
+# Tests, benchmarks and examples use this image. The download is skipped if busybox-static is
+# already installed.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
-. "$here/archive.sh"
+script_dir=$(cd "$(dirname "$0")" && pwd)
+. "$script_dir/archive.sh"
 
 [ $# -eq 1 ] || { echo "usage: busybox.sh OUT.tar" >&2; exit 2; }
 out=$1

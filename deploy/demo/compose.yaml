@@ -1,5 +1,5 @@
-# The demo stack: nginx in front of three replicas of a small web program, which counts visits in
-# redis. Its images are made on the spot by images.sh; no registry is needed.
+# Demo stack: nginx proxies to three replicas of a small web application that counts visits in
+# Redis. images.sh builds the images locally, so no registry is required.
 #
 #   swarmctl stack deploy -c deploy/demo/compose.yaml demo
 #   curl http://ANY-NODE:8080/

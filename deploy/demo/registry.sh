@@ -1,13 +1,13 @@
 #!/bin/sh
-# Makes the image swarm/registry:debian from Debian's docker-registry, as a docker archive.
+# Builds swarm/registry:debian as a Docker archive from Debian's docker-registry package.
 #
 #   deploy/demo/registry.sh OUT.tar
 #
-# `swarmctl registry create` has this script within itself. Nothing is downloaded when docker-registry is
-# installed already.
+# This script is embedded in swarmctl for `swarmctl registry create`. The download is skipped if
+# docker-registry is already installed.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
-. "$here/archive.sh"
+script_dir=$(cd "$(dirname "$0")" && pwd)
+. "$script_dir/archive.sh"
 
 [ $# -eq 1 ] || { echo "usage: registry.sh OUT.tar" >&2; exit 2; }
 out=$1
@@ -24,7 +24,7 @@ root=$work/root
 mkdir -p "$root/dev" "$root/proc" "$root/sys" "$root/tmp" "$root/var/lib/registry"
 chmod 1777 "$root/tmp"
 base_etc "$root"
-copy_program "$packages" usr/bin/docker-registry "$root"
+copy_binary "$packages" usr/bin/docker-registry "$root"
 docker_archive "$root" "$out" swarm/registry:debian '{
   "Entrypoint": ["docker-registry"],
   "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],

@@ -1,9 +1,9 @@
-# Prometheus for a cluster whose nodes run swarmd with --metrics-addr 0.0.0.0:9323. It finds them by Docker's API of a
-# manager, which needs --docker-api-tcp 0.0.0.0:2376. On a manager:
+# Prometheus configuration for nodes that run swarmd with --metrics-addr 0.0.0.0:9323. Nodes are discovered through a
+# manager's Docker API, which requires --docker-api-tcp 0.0.0.0:2376. Create a client certificate on a manager:
 #
 #   swarmctl client create --role viewer --output client prometheus
 #
-# Put the folder `client` beside this file, and name the manager below.
+# Copy the `client` directory next to this file and set the manager address below.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -24,6 +24,6 @@ scrape_configs:
         port: 9323
         tls_config: *client
     relabel_configs:
-      # The rules and the dashboard name nodes by this label.
+      # The alerting rules and the dashboard identify nodes by this label.
       - source_labels: [__meta_dockerswarm_node_hostname]
         target_label: node

@@ -4,7 +4,7 @@ rule_files:
 evaluation_interval: 1m
 
 tests:
-  - name: a lost manager is told, and that the next one would be one too many
+  - name: unreachable manager puts quorum at risk
     interval: 1m
     input_series:
       - series: swarm_raft_leader{node="m1"}
@@ -26,7 +26,7 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: 'Managers that do not answer: 1'
+              summary: 'Unreachable managers: 1'
       - eval_time: 9m
         alertname: SwarmQuorumAtRisk
       - eval_time: 13m
@@ -35,11 +35,11 @@ tests:
           - exp_labels:
               severity: critical
             exp_annotations:
-              summary: The loss of one more manager stops the cluster
+              summary: The cluster will lose quorum if another manager fails
       - eval_time: 13m
         alertname: SwarmWithoutLeader
 
-  - name: a cluster without a leader is told, and one that elects all the time
+  - name: missing leader and frequent elections fire alerts
     interval: 1m
     input_series:
       - series: swarm_raft_leader{node="m1"}
@@ -57,8 +57,8 @@ tests:
           - exp_labels:
               severity: critical
             exp_annotations:
-              summary: No manager leads
-              description: Tasks go on, but nothing is replaced or changed. 'swarmctl info' on a manager says what it waits for.
+              summary: The cluster has no leader
+              description: Existing tasks keep running but cannot be replaced or updated. Run 'swarmctl info' on a manager for details.
       - eval_time: 4m
         alertname: SwarmLeaderUnsteady
       - eval_time: 9m
@@ -68,9 +68,9 @@ tests:
               severity: warning
             exp_annotations:
               summary: The managers elected a leader 5 times within 15 minutes
-              description: Their hosts are overloaded, or the network between them is.
+              description: The manager hosts or the network between them are overloaded.
 
-  - name: managers that tell the same of a service make one alert, and only when it lasts
+  - name: service alerts are deduplicated across managers and delayed
     interval: 1m
     input_series:
       - series: swarm_service_replicas_desired{node="m1",service="web"}
@@ -95,8 +95,8 @@ tests:
               severity: warning
               service: web
             exp_annotations:
-              summary: 'Tasks of web that do not run: 1'
-              description: "'swarmctl service ps web' says why."
+              summary: 'Missing replicas of service web: 1'
+              description: "Run 'swarmctl service ps web' for details."
       - eval_time: 10m
         alertname: SwarmServiceDown
       - eval_time: 14m
@@ -106,9 +106,9 @@ tests:
               severity: critical
               service: db
             exp_annotations:
-              summary: No task of db runs
+              summary: Service db has no running tasks
 
-  - name: nodes are named that are gone, alone or full
+  - name: node alerts report outages, lost sessions and resource pressure
     interval: 1m
     input_series:
       - series: up{job="swarm",node="w1"}
@@ -138,15 +138,15 @@ tests:
               job: swarm
               node: w1
             exp_annotations:
-              summary: Node w1 does not answer
+              summary: Node w1 is unreachable
       - eval_time: 11m
         alertname: SwarmNodeDown
         exp_alerts:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: 'Nodes that are down: 1'
-              description: "'swarmctl node ls' names them. Remove those that will not come back: 'swarmctl node rm'."
+              summary: 'Nodes down: 1'
+              description: "List the nodes with 'swarmctl node ls'. Remove permanently failed nodes with 'swarmctl node rm'."
       - eval_time: 8m
         alertname: SwarmNodeAlone
         exp_alerts:
@@ -154,8 +154,8 @@ tests:
               severity: warning
               node: w2
             exp_annotations:
-              summary: Node w2 reaches no manager
-              description: Its tasks run elsewhere by now. 'swarmctl info' there says why.
+              summary: Node w2 cannot connect to any manager
+              description: The node's tasks have been rescheduled. Run 'swarmctl info' on the node for details.
       - eval_time: 11m
         alertname: SwarmDiskFillsUp
         exp_alerts:
@@ -163,7 +163,7 @@ tests:
               severity: warning
               node: w2
             exp_annotations:
-              summary: The disk of node w2 is 95% full
+              summary: The disk on node w2 is 95% full
       - eval_time: 11m
         alertname: SwarmMemoryShort
         exp_alerts:
@@ -173,7 +173,7 @@ tests:
             exp_annotations:
               summary: Node w2 uses 99% of its memory
 
-  - name: an update that failed and a container without memory are told at once
+  - name: paused updates and OOM kills fire immediately
     interval: 1m
     input_series:
       - series: swarm_service_updates{node="m1",state="completed"}
@@ -191,7 +191,7 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: 'Updates that failed and wait for somebody: 1'
+              summary: 'Service updates paused after a failure: 1'
       - eval_time: 3m
         alertname: SwarmOutOfMemory
       - eval_time: 6m
@@ -202,4 +202,4 @@ tests:
               event: oom
               node: w1
             exp_annotations:
-              summary: Containers of node w1 ran out of memory
+              summary: Containers on node w1 ran out of memory

@@ -1,4 +1,4 @@
-# Alerts for a cluster. `severity` is `critical` where users notice it, or will with the next loss.
+# Cluster alerting rules. `severity` is `critical` if users are affected or will be after one more failure.
 groups:
   - name: swarm-managers
     rules:
@@ -8,29 +8,29 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No manager leads
-          description: Tasks go on, but nothing is replaced or changed. 'swarmctl info' on a manager says what it waits for.
+          summary: The cluster has no leader
+          description: Existing tasks keep running but cannot be replaced or updated. Run 'swarmctl info' on a manager for details.
       - alert: SwarmManagerLost
         expr: max(swarm_raft_members) - max(swarm_raft_members_reachable) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: 'Managers that do not answer: {{ $value }}'
+          summary: 'Unreachable managers: {{ $value }}'
       - alert: SwarmQuorumAtRisk
         expr: max(swarm_raft_members) > 2 and max(swarm_raft_members_reachable) <= floor(max(swarm_raft_members) / 2) + 1
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: The loss of one more manager stops the cluster
+          summary: The cluster will lose quorum if another manager fails
       - alert: SwarmLeaderUnsteady
         expr: max(changes(swarm_raft_term[15m])) > 4
         labels:
           severity: warning
         annotations:
           summary: The managers elected a leader {{ $value }} times within 15 minutes
-          description: Their hosts are overloaded, or the network between them is.
+          description: The manager hosts or the network between them are overloaded.
 
   - name: swarm-nodes
     rules:
@@ -40,30 +40,30 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Node {{ $labels.node }} does not answer
+          summary: Node {{ $labels.node }} is unreachable
       - alert: SwarmNodeDown
         expr: sum(max by (state, availability, role) (swarm_nodes{state!="ready"})) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'Nodes that are down: {{ $value }}'
-          description: "'swarmctl node ls' names them. Remove those that will not come back: 'swarmctl node rm'."
+          summary: 'Nodes down: {{ $value }}'
+          description: "List the nodes with 'swarmctl node ls'. Remove permanently failed nodes with 'swarmctl node rm'."
       - alert: SwarmNodeAlone
         expr: swarm_node_session == 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: Node {{ $labels.node }} reaches no manager
-          description: Its tasks run elsewhere by now. 'swarmctl info' there says why.
+          summary: Node {{ $labels.node }} cannot connect to any manager
+          description: The node's tasks have been rescheduled. Run 'swarmctl info' on the node for details.
       - alert: SwarmDiskFillsUp
         expr: swarm_node_disk_used_bytes / swarm_node_disk_size_bytes > 0.9
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: The disk of node {{ $labels.node }} is {{ $value | humanizePercentage }} full
+          summary: The disk on node {{ $labels.node }} is {{ $value | humanizePercentage }} full
       - alert: SwarmMemoryShort
         expr: swarm_node_memory_used_bytes / swarm_node_memory_size_bytes > 0.95
         for: 5m
@@ -80,24 +80,24 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Tasks of {{ $labels.service }} that do not run: {{ $value }}'
-          description: "'swarmctl service ps {{ $labels.service }}' says why."
+          summary: 'Missing replicas of service {{ $labels.service }}: {{ $value }}'
+          description: "Run 'swarmctl service ps {{ $labels.service }}' for details."
       - alert: SwarmServiceDown
         expr: max by (service) (swarm_service_replicas_running) == 0 and max by (service) (swarm_service_replicas_desired) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: No task of {{ $labels.service }} runs
+          summary: Service {{ $labels.service }} has no running tasks
       - alert: SwarmUpdatePaused
         expr: sum(max by (state) (swarm_service_updates{state=~"paused|rollback_paused"})) > 0
         labels:
           severity: warning
         annotations:
-          summary: 'Updates that failed and wait for somebody: {{ $value }}'
+          summary: 'Service updates paused after a failure: {{ $value }}'
       - alert: SwarmOutOfMemory
         expr: increase(swarm_container_events_total{event="oom"}[10m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: Containers of node {{ $labels.node }} ran out of memory
+          summary: Containers on node {{ $labels.node }} ran out of memory

@@ -1,4 +1,4 @@
-//! Published ports: which service gets what it asks for, as the passes hand them out.
+//! Published port allocation cases.
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
@@ -9,9 +9,9 @@ use swarm_raft_store::{Store, StoreError};
 use crate::case::{Case, CaseResult};
 use crate::spec::{minimal_spec, named, parse_port};
 
-/// Any moment will do.
+/// Arbitrary timestamp.
 const NOW: i64 = 1_000_000_000;
-/// Passes after which all is handed out.
+/// Number of orchestration passes needed to complete allocation.
 const PASSES: usize = 5;
 const NEW: &str = "new";
 
@@ -27,7 +27,7 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
     block_on(store.transact(NOW, init_cluster)).ok()?;
     for (number, existing) in case.input.get("existing")?.as_array()?.iter().enumerate() {
         let name = existing.get("service").and_then(Value::as_str).unwrap_or("other");
-        // Entries of one service are services of their own: all that matters is that they are others than the new one.
+        // Create one service per entry. The case only requires that they are distinct from the new service.
         let mut spec = minimal_spec(&format!("{name}-{number}"));
         spec.endpoint.get_or_insert_default().ports.push(parse_port(existing)?);
         add_service(&store, &format!("old-{number}"), spec)?;
@@ -43,7 +43,8 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
         let published: Vec<u32> = ports.iter().map(|port| port.published).collect();
         return Some(CaseResult::Value(json!({"ok": true, "published": published})));
     }
-    let reason = view.tasks_of_service(NEW).find_map(status_message).unwrap_or("no port was given");
+    let reason =
+        view.tasks_of_service(NEW).find_map(status_message).unwrap_or("no port was allocated");
     Some(CaseResult::rejected(reason))
 }
 
@@ -59,7 +60,7 @@ fn init_cluster(tx: &mut swarm_raft_store::Transaction) -> Result<(), StoreError
     tx.create(Network { id: "ingress".into(), spec: Some(spec), ..Network::default() })
 }
 
-/// Adds a service and hands out what it needs.
+/// Creates a service and runs orchestration passes to allocate its resources.
 fn add_service(store: &Store, id: &str, spec: ServiceSpec) -> Option<()> {
     let service =
         Service { id: id.to_owned(), spec: Some(spec), spec_version: 1, ..Service::default() };

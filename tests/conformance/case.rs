@@ -1,39 +1,39 @@
-//! A conformance case, and how an answer is compared with what it expects. Pure.
+//! Conformance case format and result comparison. Performs no I/O.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// One line of a file of cases.
+/// One line of a case file.
 #[derive(Debug, Deserialize)]
 pub struct Case {
-    /// Its name.
+    /// Case ID.
     pub id: String,
-    /// What is done with the input.
+    /// Operation to perform.
     pub op: String,
-    /// What it is done with.
+    /// Input to the operation.
     pub input: Value,
-    /// What comes of it.
+    /// Expected result.
     pub expect: Value,
 }
 
-/// What we make of a case.
+/// Result of evaluating a case.
 #[derive(Debug)]
 pub enum CaseResult {
-    /// This operation, or this form of it, is not built.
+    /// The operation, or this form of it, is not supported.
     Unsupported,
-    /// The result: a bare value, or the keys that stand beside `ok`.
+    /// The result: a bare value, or an object with `ok` and additional keys.
     Value(Value),
-    /// The input is refused; `message` in words, other keys as the operation has them.
+    /// The input was rejected. Contains `message` and any operation-specific keys.
     Rejected(Map<String, Value>),
 }
 
 impl CaseResult {
-    /// A refusal in words.
+    /// Creates a rejection with the given error message.
     pub fn rejected(error: impl std::fmt::Display) -> Self {
         Self::Rejected(Map::from_iter([("message".into(), json!(error.to_string()))]))
     }
 
-    /// The same with another key.
+    /// Adds a key to a rejection.
     pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
         if let Self::Rejected(keys) = &mut self {
             keys.insert(key.into(), value.into());
@@ -41,7 +41,7 @@ impl CaseResult {
         self
     }
 
-    /// What a parser gave, as `show` tells it.
+    /// Converts a parser result, using `to_json` to serialize a successful value.
     pub fn parsed<T, E: std::fmt::Display>(
         result: Result<T, E>,
         to_json: impl FnOnce(T) -> Value,
@@ -53,7 +53,7 @@ impl CaseResult {
     }
 }
 
-/// `keys` beside `"ok": true`.
+/// Adds `"ok": true` to `keys`.
 fn accepted(mut keys: Value) -> Value {
     if let Value::Object(keys) = &mut keys {
         keys.insert("ok".into(), json!(true));
@@ -62,17 +62,18 @@ fn accepted(mut keys: Value) -> Value {
 }
 
 impl Case {
-    /// A member of the input that is a text.
+    /// Returns the string field `key` of the input.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.input.get(key)?.as_str()
     }
 
-    /// The input, if it is a text.
+    /// Returns the input as a string, or an empty string if it has another type.
     pub fn input_text(&self) -> &str {
         self.input.as_str().unwrap_or_default()
     }
 
-    /// `None` if it is skipped; an error is the line to print.
+    /// Compares `result` with the expectation. Returns `None` if the case is skipped, or an error with the line to print
+    /// on a mismatch.
     pub fn check(&self, result: CaseResult) -> Option<Result<(), String>> {
         let actual = match result {
             CaseResult::Unsupported => return None,
@@ -89,7 +90,7 @@ impl Case {
     }
 }
 
-/// Whether all that is expected is there. What the expectation does not name is not compared.
+/// Returns whether `actual` contains everything in `expect`. Additional keys are ignored.
 fn matches_expected(expect: &Value, actual: &Value) -> bool {
     match (expect, actual) {
         (Value::Object(expect), Value::Object(actual)) => expect.iter().all(|(key, expected)| {
@@ -97,7 +98,7 @@ fn matches_expected(expect: &Value, actual: &Value) -> bool {
                 let message = actual.get("message").and_then(Value::as_str).unwrap_or_default();
                 return expected.as_str().is_some_and(|part| message.contains(part));
             }
-            // Each of these texts stands in one of the warnings.
+            // Each expected string must occur in at least one warning.
             if key == "warnings_contain" {
                 let warnings = actual.get("warnings").and_then(Value::as_array);
                 let has_warning = |part: &str| {

@@ -1,4 +1,4 @@
-//! Compose files: variables, short volumes, and what single keys become.
+//! Compose cases: variable interpolation, short volume syntax and conversion of individual keys.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ fn volume_to_json(volume: ShortVolume) -> Value {
     }})
 }
 
-/// The few keys whose meaning is a function of their own; whole files are the compose crate's tests.
+/// Handles the few keys that have a dedicated conversion function. Complete files are covered by the compose crate's tests.
 fn convert(input: &Value) -> Option<CaseResult> {
     if let Some(network) = input.get("network").and_then(Value::as_str) {
         let explicit = input.pointer("/top/name").and_then(Value::as_str);

@@ -1,4 +1,4 @@
-//! Placement constraints.
+//! Placement constraint cases.
 
 use serde_json::{Value, json};
 use swarm_api::constraint::{Constraint, Operator};

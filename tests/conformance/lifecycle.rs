@@ -1,4 +1,4 @@
-//! Restarts and updates, as the passes make them while time goes by.
+//! Restart and update cases, run over simulated time.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use swarm_api::{
 use crate::case::{Case, CaseResult};
 use crate::world::{ExitCodeFn, NEW, OLD, SimError, World, service};
 
-/// Longer than any delay and monitor of a case.
+/// Simulated duration that exceeds any delay or monitor period in a case.
 const SETTLE_TIME: usize = 120;
 
 pub fn evaluate(case: &Case) -> CaseResult {
@@ -22,7 +22,7 @@ pub fn evaluate(case: &Case) -> CaseResult {
     match result {
         Ok(Some(Ok(value))) => CaseResult::Value(value),
         Ok(Some(Err(err))) => CaseResult::rejected(err),
-        // Another form of the operation.
+        // Unsupported form of the operation.
         Ok(None) | Err(_) => CaseResult::Unsupported,
     }
 }

@@ -1,19 +1,20 @@
-//! Runs conformance cases, which compare how this project and Docker read and check the same inputs.
+//! Conformance test runner. Checks that this project parses and validates inputs the same way as Docker.
 //!
-//! `conformance FILE…` prints a line per failure and a count; it fails if a case does. An operation that is not known is
-//! skipped, and so is a case that `deviations.md` names. A file may also be a stack file, or a folder of them: of each it is
-//! said whether it can be deployed, and why not. The sample cases and stacks beside this file are a test of their own. Called
-//! by `cargo xtask conformance`.
+//! `conformance FILE…` prints one line per failure followed by a summary, and exits with an error if any case fails.
+//! Unknown operations and cases listed in `deviations.md` are skipped. An argument may also be a stack file or a
+//! directory of stack files; the runner reports whether each stack is deployable, or the reason it was rejected. The
+//! sample cases and stacks in this directory also run as unit tests. Invoked by `cargo xtask conformance`.
 //!
-//! - [`case`]: a case, and how an answer is compared with it.
-//! - [`value`]: texts of flags: sizes, durations, names, ports, mounts, images, tokens.
-//! - [`compose`]: parts of compose files; [`stack`]: whole ones.
-//! - [`constraint`], [`schedule`]: where tasks go.
-//! - [`allocation`]: who gets which published port.
-//! - [`spec`]: what the managers' door accepts.
-//! - [`world`], [`lifecycle`]: what the passes do as time goes by.
+//! - [`case`]: case format and result comparison.
+//! - [`value`]: flag values (sizes, durations, names, ports, mounts, images, tokens).
+//! - [`compose`]: Compose file fragments.
+//! - [`stack`]: complete stack files.
+//! - [`constraint`], [`schedule`]: task placement.
+//! - [`allocation`]: published port allocation.
+//! - [`spec`]: spec validation in the control API.
+//! - [`world`], [`lifecycle`]: orchestration over simulated time.
 #![forbid(unsafe_code)]
-// A case that has another form than its operation is said to fail, not to panic; these are tests nevertheless.
+// Malformed cases must be reported as failures instead of panicking, so `unwrap` is only allowed in unit tests.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod allocation;
@@ -34,13 +35,13 @@ use std::process::ExitCode;
 
 use case::{Case, CaseResult};
 
-/// Cases that we answer otherwise on purpose, one list item each: `- id: reason`.
+/// Intentional deviations from Docker, one list item per case: `- id: reason`.
 const DEVIATIONS: &str = include_str!("deviations.md");
 
 fn main() -> ExitCode {
     let files: Vec<String> = std::env::args().skip(1).collect();
     if files.is_empty() {
-        return fail("usage: conformance FILE|FOLDER…");
+        return fail("usage: conformance FILE|DIR…");
     }
     let mut report = Report::default();
     for file in files {
@@ -52,7 +53,7 @@ fn main() -> ExitCode {
         }
         let text = match std::fs::read_to_string(&file) {
             Ok(text) => text,
-            Err(error) => return fail(&format!("cannot read {file}: {error}")),
+            Err(error) => return fail(&format!("failed to read {file}: {error}")),
         };
         if let Err(error) = report.run(&text) {
             return fail(&format!("{file}: {error}"));
@@ -72,18 +73,18 @@ fn fail(reason: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// What came of the cases so far.
+/// Accumulated results.
 #[derive(Default)]
 struct Report {
     passed: usize,
     skipped: usize,
     failures: Vec<String>,
-    /// What is said of each stack file.
+    /// Result line for each stack file.
     stacks: Vec<String>,
 }
 
 impl Report {
-    /// Runs every line of `text`. An error names the line that is no case.
+    /// Runs each line of `text` as a case. Fails with the line number if a line is not a valid case.
     fn run(&mut self, text: &str) -> Result<(), String> {
         let deviations = deviations();
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
@@ -102,7 +103,7 @@ impl Report {
         Ok(())
     }
 
-    /// Tries the stack files that `path` names, and says how many there are.
+    /// Checks the stack files at `path` and returns their count.
     fn run_stacks(&mut self, path: &Path) -> Result<usize, String> {
         let with_path = |file: &Path, error: String| format!("{}: {error}", file.display());
         let files = stack::files(path).map_err(|error| with_path(path, error.to_string()))?;
@@ -129,7 +130,7 @@ fn deviations() -> BTreeSet<&'static str> {
     items.filter_map(|item| item.split_once(':')).map(|(id, _)| id.trim()).collect()
 }
 
-/// What we make of a case.
+/// Dispatches a case to the handler for its operation.
 fn evaluate(case: &Case) -> CaseResult {
     let (family, _) = case.op.split_once('.').unwrap_or((&case.op, ""));
     match family {
@@ -161,7 +162,7 @@ mod tests {
         let stacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/stacks");
         assert!(report.run_stacks(&stacks).unwrap() > 0);
         assert_eq!(report.failures, Vec::<String>::new());
-        assert_eq!(report.skipped, 0, "each says what it expects");
+        assert_eq!(report.skipped, 0, "every sample stack should declare an expectation");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Which node tasks go to.
+//! Scheduling cases.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
 
 use crate::case::{Case, CaseResult};
 
-/// Any moment will do: no task of a case has failed.
+/// Arbitrary timestamp. The value is irrelevant because cases contain no failed tasks.
 const NOW: i64 = 1_000_000_000;
 
 pub fn evaluate(case: &Case) -> CaseResult {
@@ -32,7 +32,7 @@ fn fits(case: &Case) -> Option<CaseResult> {
     Some(CaseResult::Value(json!(fits)))
 }
 
-/// `{"gpu": 2}` or `{"gpu": ["g0", "g1"]}`
+/// Parses generic resources such as `{"gpu": 2}` or `{"gpu": ["g0", "g1"]}`.
 fn generic(kinds: &Map<String, Value>) -> Vec<GenericResource> {
     let parse = |(kind, amount): (&String, &Value)| {
         let names = amount.as_array().into_iter().flatten();
@@ -49,10 +49,10 @@ fn generic(kinds: &Map<String, Value>) -> Vec<GenericResource> {
 #[serde(deny_unknown_fields)]
 struct Cluster {
     nodes: Nodes,
-    /// Service, node, count.
+    /// Number of running tasks by service and node.
     #[serde(default)]
     running: BTreeMap<String, BTreeMap<String, usize>>,
-    /// Of each task that runs.
+    /// Memory reservation of each running task, in bytes.
     #[serde(default)]
     reserve_memory: i64,
     place: Vec<PlacementRequest>,
@@ -85,8 +85,8 @@ struct PlacementRequest {
 }
 
 impl Cluster {
-    /// Tasks per node: of each service (`s1`), those new (`s1_added`), the node of a single one (`on`), and how many have
-    /// none (`pending`).
+    /// Schedules the requested tasks. The result contains per-node task counts for each service (`s1`) and for its new
+    /// tasks (`s1_added`), the node if only one was selected (`on`), and the number of unscheduled tasks (`pending`).
     fn schedule(&self) -> Value {
         let mut cluster = self.view();
         let mut result = Map::new();
@@ -170,7 +170,7 @@ fn spec_with_reservations(memory_bytes: i64, nano_cpus: i64) -> TaskSpec {
     spec
 }
 
-/// A node that is ready. What it does not say it has plenty of; keys that are no property are its labels.
+/// Builds a ready node. Unspecified resources are effectively unlimited, and unrecognized keys become labels.
 fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
     let mut node = Node { id: name.to_owned(), ..Node::default() };
     node.status.get_or_insert_default().set_state(NodeState::NodeReady);
@@ -198,7 +198,7 @@ fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
     node
 }
 
-/// `linux/amd64`
+/// Parses a platform such as `linux/amd64`.
 fn platform(text: &str) -> Platform {
     let (os, architecture) = text.split_once('/').unwrap_or((text, ""));
     Platform { os: os.to_owned(), architecture: architecture.to_owned() }

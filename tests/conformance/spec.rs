@@ -1,4 +1,4 @@
-//! What `manager::control` accepts of services, over a store without Raft.
+//! Service spec validation cases, run against `manager::control` with a non-replicated store.
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ fn fault_tolerance(input: &Value) -> Option<CaseResult> {
     Some(CaseResult::Value(json!({"failures": managers.saturating_sub(quorum_of(managers))})))
 }
 
-/// A door of a new cluster with the secrets `A` and `B`.
+/// Returns the control API of a new cluster that contains the secrets `A` and `B`.
 pub fn new_control() -> Option<Control> {
     let store = Store::standalone();
     let init = store.transact(0, |tx| {
@@ -53,7 +53,7 @@ pub fn new_control() -> Option<Control> {
     Some(Control::new(store, Managers::Standalone, Clock::system()))
 }
 
-/// Annotations with this name.
+/// Returns annotations with the given name.
 pub fn named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
@@ -79,7 +79,7 @@ fn to_case_result(result: Result<(), Status>) -> CaseResult {
     }
 }
 
-/// A port, with the keys of Docker's specs or those of the cases.
+/// Parses a port. Accepts both Docker's keys and the keys used in case files.
 pub fn parse_port(input: &Value) -> Option<PortConfig> {
     let number =
         |key: &str| input.get(key).and_then(Value::as_u64).and_then(|n| u32::try_from(n).ok());
@@ -100,7 +100,7 @@ pub fn parse_port(input: &Value) -> Option<PortConfig> {
     Some(port)
 }
 
-/// A service with no more than it needs.
+/// Returns a minimal valid service spec.
 pub fn minimal_spec(name: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: named(name), ..ServiceSpec::default() };
     spec.task.get_or_insert_default().container =
@@ -108,7 +108,7 @@ pub fn minimal_spec(name: &str) -> ServiceSpec {
     spec
 }
 
-/// Whether the managers accept a service spec in Docker's format. `None` if it has a member that is not read here.
+/// Validates a service spec in Docker's format. Returns `None` if the spec has a field that this function does not convert.
 fn validate_spec(input: &Value) -> Option<CaseResult> {
     let mut spec = minimal_spec("case");
     for (key, value) in input.as_object()? {

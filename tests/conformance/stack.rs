@@ -1,8 +1,8 @@
-//! Whole stack files: what they come to, and whether the managers' door takes it.
+//! Stack file cases: converts each file and submits the result to the control API.
 //!
-//! A file may say in comments what is expected of it, in JSON: `# expect: {"ok": true, "warnings": []}`, and with which
-//! environment it is read: `# env: {"TAG": "1"}`, and which files beside it are merged into it: `# more: ["b.part"]`. What the
-//! expectation does not name is not compared.
+//! Leading comments in a file may contain JSON directives: the expected result (`# expect: {"ok": true, "warnings":
+//! []}`), environment variables (`# env: {"TAG": "1"}`), and additional files from the same directory to merge (`# more:
+//! ["b.part"]`). Keys missing from the expectation are not compared.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,10 @@ use tonic::{Request, Status};
 use crate::case::{Case, CaseResult};
 use crate::spec::{create, named, new_control};
 
-/// Name under which the stacks are read.
+/// Stack name used for all files.
 const STACK: &str = "stack";
 
-/// The stack files that `path` names: itself, or those in it.
+/// Returns `path` if it is a stack file, or the stack files in it if it is a directory.
 pub fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_stack = |path: &PathBuf| path.extension().is_some_and(|e| e == "yaml" || e == "yml");
     if !path.is_dir() {
@@ -37,15 +37,15 @@ pub fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// What one file came to.
+/// Result of checking one stack file.
 pub struct Outcome {
-    /// `FILE: deployable`, or `FILE: refused: …`.
+    /// `FILE: deployable` or `FILE: rejected: …`.
     pub line: String,
-    /// Whether that is as expected; `None` if the file does not say what it expects.
+    /// Comparison with the expectation, or `None` if the file declares none.
     pub verdict: Option<Result<(), String>>,
 }
 
-/// Reads the file and asks the managers' door. An error says what is wrong with its comments.
+/// Loads the file and submits it to the control API. Fails if the file is unreadable or has an invalid directive.
 pub fn check(path: &Path) -> Result<Outcome, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let directive = |key: &str| -> Result<Option<Value>, String> {
@@ -67,7 +67,7 @@ pub fn check(path: &Path) -> Result<Outcome, String> {
     let (line, result) = match deployed {
         Ok(stack) => (format!("{id}: deployable"), CaseResult::Value(stack_to_json(&stack))),
         Err(reason) => {
-            let line = format!("{id}: refused: {}", reason.replace('\n', "; "));
+            let line = format!("{id}: rejected: {}", reason.replace('\n', "; "));
             (line, CaseResult::rejected(reason))
         }
     };
@@ -78,9 +78,9 @@ pub fn check(path: &Path) -> Result<Outcome, String> {
     Ok(Outcome { line, verdict })
 }
 
-/// Makes everything through `manager::control` in a new cluster, which has what is external.
+/// Creates the stack's objects, including external ones, in a new cluster through `manager::control`.
 fn deploy(stack: &Stack) -> Result<(), Status> {
-    let control = new_control().ok_or_else(|| Status::internal("the cluster could not be made"))?;
+    let control = new_control().ok_or_else(|| Status::internal("failed to create cluster"))?;
     for network in &stack.networks {
         if !name::is_node_network(&network.name) {
             create_network(&control, network.spec.clone())?;
@@ -113,7 +113,7 @@ fn create_network(control: &Control, mut spec: NetworkSpec) -> Result<(), Status
     block_on(control.create_network(Request::new(request))).map(drop)
 }
 
-/// What a stack comes to, as far as expectations speak of it.
+/// Serializes the stack fields that expectations can refer to.
 fn stack_to_json(stack: &Stack) -> Value {
     let services = stack.services.iter().map(|s| (s.key.clone(), service_to_json(&s.spec)));
     let networks = stack.networks.iter().map(|n| {
@@ -162,7 +162,7 @@ fn service_to_json(spec: &ServiceSpec) -> Value {
     })
 }
 
-/// `ingress 8080:80/tcp`
+/// Formats a port, for example `ingress 8080:80/tcp`.
 fn format_port(port: &PortConfig) -> String {
     let protocol = swarm_api::port::protocol_name(port.protocol());
     let mode = swarm_api::port::mode_name(port);

@@ -1,4 +1,4 @@
-//! Texts of flags and files: sizes, durations, names, ports, mounts, images, tokens, templates.
+//! Value parsing and formatting cases: sizes, durations, names, ports, mounts, images, tokens and templates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +77,7 @@ fn ports_to_json(ports: &[PortConfig]) -> Value {
     json!({"ports": ports.iter().map(port).collect::<Vec<_>>()})
 }
 
-/// What a mount says; what it leaves open is not there.
+/// Serializes a mount, omitting unset fields.
 fn mount_to_json(mount: &Mount) -> Value {
     let kind = match mount.r#type() {
         Type::Bind => "bind",

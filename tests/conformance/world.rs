@@ -1,5 +1,5 @@
-//! A cluster of one node without Raft, whose agent does at once what is desired: time goes by in steps, and the passes run
-//! as a leader runs them.
+//! Simulated single-node cluster without Raft. Time advances in steps, orchestration passes run as they do on a leader,
+//! and the agent reaches the desired state immediately.
 
 use std::collections::BTreeSet;
 
@@ -13,37 +13,38 @@ use swarm_manager::reconcile::decide;
 use swarm_raft_store::{Store, StoreError};
 
 const SECOND: i64 = 1_000_000_000;
-/// Passes and actions after which a moment must have come to rest.
+/// Maximum number of orchestrator and agent rounds in one time step.
 const MAX_ROUNDS: usize = 100;
 
-/// The image of the first spec.
+/// Image of the initial spec.
 pub const OLD: &str = "old:1";
-/// The image after an update.
+/// Image after an update.
 pub const NEW: &str = "new:1";
 
-/// How a task of an image ends.
+/// Returns the exit code of the `nth` task of an image, or `None` if the task keeps running.
 pub type ExitCodeFn = fn(nth: usize, image: &str) -> Option<i32>;
 
-/// The cluster and what was seen in it.
+/// Simulated cluster and the observations recorded from it.
 pub struct World {
     store: Store,
     now: i64,
     next_id: u64,
     exit_code: ExitCodeFn,
-    /// Ids of tasks that were started, in that order, with their images.
+    /// ID and image of each started task, in start order.
     started: Vec<(String, String)>,
     exited: BTreeSet<String>,
-    /// Most tasks that ran at once.
+    /// Maximum number of concurrently running tasks.
     pub max_running: usize,
-    /// States of the update, in the order they were seen.
+    /// Observed update states, in order.
     pub states: Vec<i32>,
 }
 
-/// Why a world cannot go on.
+/// Error that aborts a simulation.
 pub type SimError = String;
 
 impl World {
-    /// With one node and the service `s` of `spec`. The `nth` task of an image (from 1 on) ends with what `fate` says.
+    /// Creates a cluster with one node and a service `s` built from `spec`. `exit_code` determines how each task exits;
+    /// `nth` starts at 1.
     pub fn new(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Self, SimError> {
         let store = Store::standalone();
         let now = 1000 * SECOND;
@@ -84,7 +85,7 @@ impl World {
         })
     }
 
-    /// Lets `seconds` go by.
+    /// Advances the simulation by `seconds`.
     pub fn advance(&mut self, seconds: usize) -> Result<(), SimError> {
         for _ in 0..seconds {
             self.settle()?;
@@ -93,7 +94,7 @@ impl World {
         Ok(())
     }
 
-    /// Gives the service another image, as an update does.
+    /// Updates the service to the [`NEW`] image.
     pub fn update(&mut self) -> Result<(), SimError> {
         self.edit(|service: &mut Service| {
             let Some(spec) = service.spec.as_mut() else { return };
@@ -105,14 +106,14 @@ impl World {
         })
     }
 
-    /// The image that the service asks for now.
+    /// Returns the image in the current service spec.
     pub fn image(&self) -> String {
         let view = self.store.view();
         let spec = view.get::<Service>("s").and_then(|service| service.spec.as_ref());
         spec.and_then(|spec| spec.task.as_ref()).map(spec_image).unwrap_or_default().to_owned()
     }
 
-    /// How many tasks were ever started.
+    /// Returns the total number of started tasks.
     pub fn started(&self) -> usize {
         self.started.len()
     }
@@ -127,7 +128,7 @@ impl World {
                 return Ok(());
             }
         }
-        Err("the passes do not come to rest".into())
+        Err("orchestration did not converge".into())
     }
 
     fn pass(&mut self) -> Result<(), SimError> {
@@ -142,7 +143,7 @@ impl World {
         block_on(result).map_err(|e: StoreError| e.to_string())
     }
 
-    /// What the agent does.
+    /// Simulates the agent.
     fn run_agent(&mut self) -> Result<(), SimError> {
         let view = self.store.view();
         for task in view.all::<Task>() {
@@ -216,7 +217,7 @@ impl World {
     }
 }
 
-/// A service of [`OLD`], as `manager::control` leaves it: defaults filled in.
+/// Returns a spec that uses the [`OLD`] image, with the defaults that `manager::control` fills in.
 pub fn service() -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: named("s"), ..ServiceSpec::default() };
     let task = spec.task.get_or_insert_default();

@@ -1,4 +1,4 @@
-//! Addresses of networks: IPv4 and IPv6, address pools, subnets that grow or overlap, and free addresses.
+//! Network addressing: IPv4 and IPv6, address pools, subnet expansion and overlap, and address exhaustion.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use support::{Cluster, Container, eventually, get};
 
-/// Fetches the page that `address` serves from inside of a container.
+/// Fetches the page at `address` from inside a container.
 fn page(from: &Container, address: &str) -> Result<String, String> {
     from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
-/// The IPv6 addresses that a name has in the container.
+/// Resolves the IPv6 addresses of `name` from inside a container.
 fn resolve_v6(from: &Container, name: &str) -> Vec<String> {
     let output = from.run(&format!("nslookup -type=aaaa {name}")).stdout;
     let (_, addresses) = output.split_once("\n\n").unwrap_or_default();
@@ -34,22 +34,23 @@ fn dual_stack_network_works_across_nodes() {
     let client = cluster.container("client", "m1");
     let remote = cluster.container("web", "w1");
     let name = remote.run("hostname").ok();
-    let tasks = eventually("both tasks have names", || match resolve_v6(&client, "tasks.web") {
-        addresses if addresses.len() == 2 => Ok(addresses),
-        addresses => Err(format!("{addresses:?}")),
-    });
+    let tasks =
+        eventually("tasks.web resolves to both tasks", || match resolve_v6(&client, "tasks.web") {
+            addresses if addresses.len() == 2 => Ok(addresses),
+            addresses => Err(format!("{addresses:?}")),
+        });
     for address in &tasks {
         client.run(&format!("ping -6 -c 1 -W 3 {address}")).ok();
-        eventually("the page comes by IPv6", || page(&client, address));
+        eventually("the page is served over IPv6", || page(&client, address));
     }
     let pages: BTreeSet<String> = tasks.iter().map(|a| page(&client, a).unwrap()).collect();
     assert!(pages.len() == 2 && pages.contains(&name), "{pages:?}");
-    eventually("the page comes by IPv4", || page(&client, &remote.address()));
+    eventually("the page is served over IPv4", || page(&client, &remote.address()));
     let virtual_address = resolve_v6(&client, "web");
     assert_eq!(virtual_address.len(), 1);
     let balanced: BTreeSet<String> =
         (0..10).map(|_| page(&client, &virtual_address[0]).unwrap()).collect();
-    assert_eq!(balanced, pages, "the virtual address leads to both");
+    assert_eq!(balanced, pages, "the VIP should balance across both tasks");
     let subnets = ctl(&cluster, "network inspect --format '{{json .IPAM.Config}}' net");
     assert!(subnets.contains("/64") && subnets.contains("\"fd"), "{subnets}");
     let inspect = ctl(&cluster, "network inspect -v net");
@@ -66,7 +67,7 @@ fn exhausted_network_reports_error_and_expands_live() {
     let cluster = Cluster::with_busybox(1, 1);
     ctl(&cluster, "network create --subnet 10.77.0.0/29 --opt encrypted=false tiny");
     cluster.create_web("web", "--network tiny --replicas 4");
-    // The gateway, the service and two nodes leave two addresses.
+    // The gateway, the VIP and two nodes use four of the six addresses.
     cluster.wait_running("m1", "web", 2);
     let pending = cluster.wait_error("m1", "web", "no address is free");
     assert_eq!(
@@ -100,7 +101,7 @@ fn exhausted_network_reports_error_and_expands_live() {
 #[test]
 fn exhausted_network_expands_automatically_and_keeps_connections() {
     let cluster = Cluster::unjoined(2);
-    // Each network needs six addresses: for the gateway, the service, two nodes and two tasks.
+    // A /29 has six addresses: the gateway, the VIP, two nodes and two tasks.
     ctl(&cluster, "init --default-addr-pool 10.0.0.0/8 --default-addr-pool-mask-length 29");
     let token = ctl(&cluster, "join-token -q worker");
     let manager = format!("{}:2377", cluster.address("m1"));
@@ -116,7 +117,7 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
     let target = format!("{}:9000", first_address(remote));
     let connect = || local.in_network(|| TcpStream::connect(&target));
     let mut local_stream =
-        eventually("they reach each other", || connect().map_err(|e| e.to_string()));
+        eventually("the containers can connect", || connect().map_err(|e| e.to_string()));
     let (mut remote_stream, _) = listener.accept().unwrap();
     remote_stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     let mut round_trip = |message: &[u8; 4]| {
@@ -142,7 +143,7 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
     for node in ["m1", "m2"] {
         let address = cluster.address(node);
         let actual: BTreeSet<String> = (0..36)
-            .map(|_| eventually("the published port answers", || get(&address, 8080)))
+            .map(|_| eventually("the published port responds", || get(&address, 8080)))
             .map(|page| page.trim_end().to_owned())
             .collect();
         assert_eq!(actual, pages, "{node}");
@@ -182,9 +183,9 @@ fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
     let doctor = cluster.ctl("m1", &["doctor"]);
     let output = format!("{}{}", doctor.stdout, doctor.stderr);
     assert!(output.contains("its subnet 10.0.3.0/24 overlaps with 10.0.3.128/25"), "{output}");
-    // Networks that are made from now on avoid it, without a restart of the daemon.
+    // New networks must avoid this route without a daemon restart.
     route("10.0.4.0/24");
-    eventually("the managers know the route", || {
+    eventually("the route is reported to the managers", || {
         let created = cluster.shell("m1", "swarmctl network create --subnet 10.0.4.0/24 probe");
         ctl(&cluster, "network rm probe");
         if created.stderr.contains("10.0.4.0/24, which node m1") {
@@ -217,11 +218,13 @@ fn networks_with_same_subnet_are_isolated() {
         cluster.wait_running("m1", &format!("{network}-client"), 1);
         let client = cluster.container(&format!("{network}-client"), "m1");
         let web = cluster.container(network, "w1");
-        let actual = eventually("its own network answers", || page(&client, &web.address()));
+        let actual = eventually("the service on the same network responds", || {
+            page(&client, &web.address())
+        });
         assert_eq!(actual, web.run("hostname").ok(), "{network}");
     }
     let (red, blue) = (cluster.container("red", "w1"), cluster.container("blue", "w1"));
-    assert_eq!(red.address(), blue.address(), "the same address, in two worlds");
+    assert_eq!(red.address(), blue.address(), "both networks should assign the same address");
     let line = "swarmctl service create -d --network red --network blue busybox sleep 9";
     let error = cluster.shell("m1", line).failure();
     assert!(error.contains("red") && error.contains("blue"), "{error}");
@@ -265,7 +268,7 @@ fn custom_address_pool_is_used_and_exhaustion_reported() {
     let info = ctl(&cluster, "info");
     assert!(info.contains("Default Address Pools:\n  10.20.0.0/23, a /24 each"), "{info}");
     ctl(&cluster, "network create --opt encrypted=false second");
-    eventually("the second subnet is given", || {
+    eventually("the second subnet is allocated", || {
         let line = "network inspect --format '{{json .IPAM.Config}}' second";
         let inspect = ctl(&cluster, line);
         if inspect.contains("10.20.1.0/24") { Ok(()) } else { Err(inspect) }

@@ -1,17 +1,17 @@
-//! Containers that people run by hand are in attachable networks of the cluster, on workers too.
+//! Standalone containers on attachable cluster networks, including on workers.
 
 use std::collections::BTreeSet;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually, find_tool};
 
-/// A cluster with an attachable network `app`, and Docker's own command line on its nodes.
+/// A cluster with the attachable network `app`, controlled through the Docker CLI.
 struct Host {
     cluster: Cluster,
 }
 
 impl Host {
-    /// None if there is no `docker`.
+    /// Returns `None` if `docker` is not installed.
     fn new(managers: u8, workers: u8) -> Option<Self> {
         find_tool("docker")?;
         let cluster = Cluster::new(managers, workers);
@@ -21,25 +21,25 @@ impl Host {
         Some(host)
     }
 
-    /// Runs `docker LINE` on a node.
+    /// Runs `docker MAX_LINE_BYTES` on a node.
     fn docker(&self, node: &str, line: &str) -> Outcome {
-        let docker = DockerCli::on(&self.cluster, node).expect("it was there before");
+        let docker = DockerCli::on(&self.cluster, node).expect("docker should be installed");
         docker.shell(&format!("docker {line}"))
     }
 
-    /// Starts a container that waits. Returns its id.
+    /// Starts an idle container and returns its ID.
     fn run_idle(&self, node: &str, name: &str, flags: &str) -> String {
         let line = format!("run -d --name {name} --network app {flags} busybox sleep 10000");
         self.docker(node, &line).ok()
     }
 
-    /// Its address in the network.
+    /// Returns the container's address on the `app` network.
     fn address(&self, node: &str, name: &str) -> String {
         let format = "{{.NetworkSettings.Networks.app.IPAddress}}";
         self.docker(node, &format!("inspect -f '{format}' {name}")).ok()
     }
 
-    /// Waits until the container reaches `name`.
+    /// Waits until the container can ping `name`.
     fn wait_reachable(&self, (node, container): (&str, &str), name: &str) {
         eventually(&format!("{container} reaches {name}"), || {
             let outcome = self.docker(node, &format!("exec {container} ping -c1 -W1 {name}"));
@@ -47,17 +47,23 @@ impl Host {
         });
     }
 
-    /// How many addresses tasks and containers have in the network.
+    /// Returns the number of addresses allocated to tasks and containers on the network.
     fn allocated(&self) -> usize {
         let output = self.cluster.ctl("m1", &["network", "df"]).ok();
-        let line = output.lines().find(|line| line.starts_with("app ")).expect("it is there");
-        line.split_whitespace().nth(5).and_then(|tasks| tasks.parse().ok()).expect("a number")
+        let line = output
+            .lines()
+            .find(|line| line.starts_with("app "))
+            .expect("network app should be listed");
+        line.split_whitespace()
+            .nth(5)
+            .and_then(|tasks| tasks.parse().ok())
+            .expect("column should be a number")
     }
 
     fn wait_allocated(&self, expected: usize) {
-        eventually(&format!("{expected} addresses are taken"), || match self.allocated() {
+        eventually(&format!("{expected} addresses are allocated"), || match self.allocated() {
             count if count == expected => Ok(()),
-            count => Err(format!("{count} are")),
+            count => Err(format!("{count} allocated")),
         });
     }
 }
@@ -75,16 +81,16 @@ fn attached_containers_and_services_connect_across_nodes() {
     let page = host.docker("w2", "exec two wget -qO- http://web/").ok();
     let web = host.cluster.container("web", "m1");
     assert_eq!(page.trim(), web.run("hostname").ok());
-    eventually("the service's task knows the container", || {
+    eventually("the task resolves the container", || {
         let (resolved, expected) = (web.resolve("one")?, host.address("w1", "one"));
         if resolved == [expected].into() { Ok(()) } else { Err(format!("{resolved:?}")) }
     });
     let output = host.docker("w1", "network inspect -f '{{json .Containers}}' app").ok();
     assert!(output.contains(&id), "{output}");
 
-    // Another node's container gets no traffic for a name that is in use.
+    // A container on another node cannot take over a name that is already in use.
     host.run_idle("w2", "late", "--network-alias one --network-alias web");
-    eventually("the task knows the new container", || {
+    eventually("the task resolves the new container", || {
         web.resolve("late").and_then(|resolved| {
             if resolved.is_empty() { Err("no address".into()) } else { Ok(()) }
         })
@@ -93,7 +99,7 @@ fn attached_containers_and_services_connect_across_nodes() {
     assert!(!web.resolve("web").unwrap().contains(&host.address("w2", "late")));
     host.docker("w2", "rm -f late").ok();
 
-    // A network of the node beside it, and out of the cluster's and in again.
+    // Add a local network, then disconnect from the cluster network and reconnect.
     host.docker("w1", "network create own").ok();
     host.docker("w1", "network connect own one").ok();
     host.docker("w1", "network disconnect app one").ok();
@@ -122,7 +128,7 @@ fn attached_containers_and_services_connect_across_nodes() {
     host.docker("m1", "network rm app").ok();
 }
 
-/// What shows how far the start of a container has come: its record, its network namespace, its process.
+/// Directories that show a container's startup progress: its record, network namespace and process.
 const STEPS: [&str; 3] =
     ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
 
@@ -141,7 +147,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
             let dir = step.replace("STATE", &host.cluster.state_dir("w1").to_string_lossy());
             let list = || host.cluster.on_host("w1", &format!("ls {dir}")).stdout;
             let before = list();
-            eventually("the start gets so far", || {
+            eventually("startup reaches this step", || {
                 let is_done = starting.is_finished();
                 let now = list();
                 if is_done || now != before { Ok(()) } else { Err(now) }
@@ -149,7 +155,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
             lab.kill("w1").unwrap();
         });
         lab.start("w1").unwrap();
-        eventually("w1 answers", || match host.docker("w1", "ps -q") {
+        eventually("w1 responds", || match host.docker("w1", "ps -q") {
             outcome if outcome.code == Some(0) => Ok(()),
             outcome => Err(outcome.stderr),
         });
@@ -162,7 +168,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
     assert_eq!(addresses.len(), names.len(), "{addresses:?}");
     host.wait_allocated(names.len() + 1);
 
-    // Another leader knows them all, and without any there is one clear line.
+    // Attachments survive a leader change. Without any manager, attaching fails with a clear error.
     lab.kill(&host.cluster.leader("m1").unwrap()).unwrap();
     host.docker("w1", "run --rm --network app busybox ping -c1 kept").ok();
     for manager in ["m1", "m2", "m3"] {
@@ -177,9 +183,9 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
         lab.start(manager).unwrap();
     }
 
-    // Who leaves the cluster goes on without its network.
-    // The managers can free its addresses only if it tells them.
-    eventually("w1 speaks with the managers again", || {
+    // Containers keep running without the network after their node leaves. The managers can only release the addresses
+    // if the node notifies them.
+    eventually("w1 is connected to the managers again", || {
         match host.docker("w1", "run --rm --network app busybox true") {
             outcome if outcome.code == Some(0) => Ok(()),
             outcome => Err(outcome.stderr),

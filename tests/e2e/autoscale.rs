@@ -1,4 +1,4 @@
-//! Services whose number of tasks follows their load.
+//! Autoscaling of services based on load.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use support::{Cluster, eventually_within};
 #[test]
 fn busy_service_scales_up_and_records_reason() {
     let cluster = Cluster::with_busybox(1, 0);
-    // A task may use a tenth of a CPU, and uses all of it.
+    // Each task is limited to 0.1 CPU and saturates that limit.
     let line = "swarmctl service create -d --name busy --stop-signal KILL --limit-cpu 0.1 \
                 --autoscale min=1,max=2,cpu=50%,cooldown=1s busybox sh -c 'while :; do :; done'";
     cluster.shell("m1", line).ok();
-    eventually_within(Duration::from_secs(60), "a second task runs", || {
+    eventually_within(Duration::from_secs(60), "a second task is running", || {
         let running = cluster.running("m1", "busy");
         if running.len() == 2 { Ok(()) } else { Err(format!("{running:?}")) }
     });

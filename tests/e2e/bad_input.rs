@@ -1,14 +1,14 @@
-//! Wrong input of users: one clear line says what to do, the exit code is not 0, and nothing has changed.
+//! Invalid user input must produce a one-line actionable error and a nonzero exit code, and must not change any state.
 
 use support::{Cluster, eventually};
 
-/// Runs the command and checks that its one line of error contains these words.
+/// Runs the command and asserts that it fails with a single error line containing every string in `expected`.
 fn assert_rejected(cluster: &Cluster, node: &str, args: &[&str], expected: &[&str]) {
     let outcome = cluster.ctl(node, args);
     assert_eq!(outcome.stdout, "", "{args:?}");
     let line = outcome.failure();
     for text in expected {
-        assert!(line.contains(text), "{args:?}: want {text:?} in: {line}");
+        assert!(line.contains(text), "{args:?}: expected {text:?} in: {line}");
     }
 }
 
@@ -19,7 +19,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
     let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     let address = cluster.address("m1");
     let unreachable = address.trim_end_matches("11").to_owned() + "99";
-    let secret = token.rsplit('-').next().expect("a token has parts");
+    let secret = token.rsplit('-').next().expect("token should contain a dash");
     let wrong_secret = token.replace(secret, &"0".repeat(25));
     let wrong_root = format!("SWMTKN-1-{}-{secret}", "0".repeat(50));
     let closed = format!("{address}:9");
@@ -43,7 +43,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
     assert_rejected(&cluster, "m2", &["node", "ls"], &["not in a cluster", "swarmctl init"]);
     assert_rejected(&cluster, "m2", &["leave"], &["not part of a swarm"]);
     assert_rejected(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
-    // The host still works.
+    // The host can still join.
     let fresh = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     cluster.ctl("m2", &["join", "--token", &fresh, &address]).ok();
     assert_rejected(
@@ -131,7 +131,7 @@ fn invalid_service_is_rejected_with_reason() {
 #[test]
 fn commands_fail_clearly_without_daemon_or_quorum() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let rest: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader).collect();
     cluster.lab().kill(rest[0]).expect("kill");
     assert_rejected(&cluster, rest[0], &["node", "ls"], &["swarmd is not running", "start it"]);
@@ -140,16 +140,16 @@ fn commands_fail_clearly_without_daemon_or_quorum() {
     let expected = ["the cluster has no leader", "more than half of its managers must run"];
     assert_rejected(&cluster, rest[1], &create, &expected);
     assert_rejected(&cluster, rest[1], &["service", "ls"], &expected);
-    // Commands that need no quorum still work.
+    // Commands that do not need a quorum still work.
     assert!(cluster.ctl(rest[1], &["info"]).ok().contains("Is Manager: true"));
     cluster.ctl(rest[1], &["image", "ls"]).ok();
 
     cluster.lab().start(&leader).expect("start");
-    let output = eventually("two of three are a quorum", || {
+    let output = eventually("two of three managers restore the quorum", || {
         let output = cluster.ctl(rest[1], &["config", "ls", "--format", "{{.Name}}"]);
         if output.code == Some(0) { Ok(output.stdout) } else { Err(output.stderr) }
     });
-    assert_eq!(output, "", "a refused write does not come true later");
+    assert_eq!(output, "", "a rejected write must not be applied later");
 }
 
 #[test]
@@ -169,8 +169,8 @@ fn failed_container_start_reports_reason_and_releases_name() {
     assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["the input is no terminal"]);
     let command = ["--name", "bad", "--detach", "busybox", "/nosuch"];
     cluster.ctl("m1", &[&["service", "create"], &command[..]].concat()).ok();
-    // The table has little room, and the task's name is in it already.
-    eventually("the table of tasks says why", || {
+    // The error column is narrow, so it omits the task name, which has its own column.
+    eventually("the task table shows the error", || {
         let output = cluster.ctl("m1", &["service", "ps", "bad"]).ok();
         if output.contains("\"no such file or directory") { Ok(()) } else { Err(output) }
     });

@@ -1,8 +1,9 @@
-//! A stress test: services are updated again and again while clients on all nodes request all of them, nodes lose their links
-//! and daemons are killed. No request may fail, and in the end the kernel of each node must have what the managers want.
+//! Chaos test: services are updated repeatedly while clients on every node send requests to all of them, nodes are
+//! partitioned and daemons are killed. No request may fail, and at the end each node's kernel state must match the
+//! managers' state.
 //!
-//! `cargo xtask chaos` runs it in full size, a test run in a small one. [`load`] makes the requests, and [`kernel_state`]
-//! compares the kernels.
+//! `cargo xtask chaos` runs the test at full scale; a normal test run uses a smaller one. [`load`] generates the
+//! requests and [`kernel_state`] verifies the kernel state.
 
 mod kernel_state;
 mod load;
@@ -15,16 +16,16 @@ use support::{Cluster, eventually_within};
 use load::{Load, Partition};
 
 const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
-/// How long a node is cut off. The managers take it for lost by then, and start its tasks elsewhere.
+/// Duration of a partition. Long enough for the managers to mark the node down and reschedule its tasks.
 const PARTITION_DURATION: Duration = Duration::from_secs(12);
-/// Pause between two disturbances.
+/// Delay between faults.
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);
-/// Number of services that are updated at a time.
+/// Number of services updated concurrently.
 const MAX_CONCURRENCY: usize = 4;
-/// How long it may take until all tasks run again.
+/// Maximum time for all tasks to be running again.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The size of the test: the variable `name` of the environment, or a default for a test run.
+/// Reads a test size from the environment variable `name`, falling back to `default`.
 fn size(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
@@ -43,20 +44,20 @@ fn faults_during_updates_preserve_requests_and_kernel_state() {
         let injector = scope.spawn(|| inject_faults(&cluster, &stop));
         update_all(&cluster, &names, updates);
         stop.store(true, Ordering::Relaxed);
-        injector.join().expect("the disturbances end")
+        injector.join().expect("fault injector panicked")
     });
     settle(&cluster, &names);
     let report = load.report(&partitions);
     let elapsed = started.elapsed();
     println!(
-        "{elapsed:.0?}: {updates} updates of {services} services, {} cuts: {report}",
+        "{elapsed:.0?}: {updates} updates of {services} services, {} partitions: {report}",
         partitions.len()
     );
     kernel_state::check(&cluster, &names);
     assert!(report.failed.is_empty(), "{report}\n{:#?}", report.failed);
 }
 
-/// Each service has tasks on at least two nodes, and serves its own name.
+/// Creates the services. Each has tasks on at least two nodes and serves its own name.
 fn start(cluster: &Cluster, names: &[String]) {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --mode global");
@@ -73,9 +74,9 @@ fn start(cluster: &Cluster, names: &[String]) {
     settle(cluster, names);
 }
 
-/// Waits until all tasks run, and no others.
+/// Waits until every service has exactly its desired tasks running and no update is in progress.
 fn settle(cluster: &Cluster, names: &[String]) {
-    eventually_within(SETTLE_TIMEOUT, "everything runs", || {
+    eventually_within(SETTLE_TIMEOUT, "all tasks are running", || {
         let format = "{{.Name}} {{.Replicas}}";
         let output = cluster.ctl("m1", &["service", "ls", "--format", format]);
         let is_running = |name: &String| output.stdout.lines().any(|l| l == format!("{name} 3/3"));
@@ -83,7 +84,7 @@ fn settle(cluster: &Cluster, names: &[String]) {
         if clients && names.iter().all(is_running) { Ok(()) } else { Err(format!("{output:?}")) }
     });
     for name in names {
-        eventually_within(SETTLE_TIMEOUT, "the update is over", || {
+        eventually_within(SETTLE_TIMEOUT, "the update has finished", || {
             let format = "{{.UpdateStatus.State}}";
             let state = cluster.ctl("m1", &["service", "inspect", "-f", format, name]).stdout;
             if state.contains("updating") { Err(state) } else { Ok(()) }
@@ -91,7 +92,7 @@ fn settle(cluster: &Cluster, names: &[String]) {
     }
 }
 
-/// Makes this many updates, of a few services at a time.
+/// Performs `updates` service updates, `MAX_CONCURRENCY` at a time.
 fn update_all(cluster: &Cluster, names: &[String], updates: usize) {
     let round = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -107,22 +108,22 @@ fn update_all(cluster: &Cluster, names: &[String], updates: usize) {
     });
 }
 
-/// Replaces all tasks of a service, by whichever manager answers.
+/// Replaces all tasks of a service through the first manager that responds.
 fn force_update(cluster: &Cluster, name: &str) {
     eventually_within(SETTLE_TIMEOUT, &format!("update {name}"), || {
         let args = ["service", "update", "--force", "-q", name];
-        // The next manager is tried only if this one failed, as each request would be an update.
+        // Try the next manager only after a failure, because every request triggers an update.
         let mut attempts =
             ["m1", "m2", "m3"].into_iter().map(|manager| cluster.ctl(manager, &args));
         if attempts.any(|outcome| outcome.code == Some(0)) {
             Ok(())
         } else {
-            Err("no manager has carried it out".into())
+            Err("the update failed on every manager".into())
         }
     });
 }
 
-/// Kills daemons and cuts off nodes, one at a time, until the updates are done.
+/// Alternately kills a daemon and partitions a node until `stop` is set.
 fn inject_faults(cluster: &Cluster, stop: &AtomicBool) -> Vec<Partition> {
     let mut partitions = Vec::new();
     for round in 0.. {

@@ -1,4 +1,4 @@
-//! Nodes join by tokens, change their roles and availability, are removed and leave.
+//! Cluster membership: joining with tokens, changing roles and availability, removal and leaving.
 
 use support::{Cluster, eventually};
 
@@ -6,14 +6,14 @@ fn token(cluster: &Cluster, node: &str, role: &str) -> String {
     cluster.ctl(node, &["join-token", "-q", role]).ok()
 }
 
-/// Joins `host` to the cluster of `manager`.
+/// Joins `host` to the cluster through `manager`.
 fn join(cluster: &Cluster, host: &str, role: &str, manager: &str) {
     let token = token(cluster, manager, role);
     let output = cluster.ctl(host, &["join", "--token", &token, &cluster.address(manager)]).ok();
     assert_eq!(output, format!("This node joined a swarm as a {role}."));
 }
 
-/// `hostname status availability manager-status` of every node.
+/// Returns `hostname status availability manager-status` for every node.
 fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
@@ -21,7 +21,7 @@ fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
 }
 
 fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
-    eventually(&format!("{node} sees {expected:?}"), || {
+    eventually(&format!("{node} lists {expected:?}"), || {
         let actual = nodes(cluster, node);
         if actual == expected { Ok(()) } else { Err(format!("{actual:?}")) }
     });
@@ -51,7 +51,7 @@ fn join_token_sets_role_and_rotation_revokes_it() {
     let error = cluster.ctl("m4", &["join", "--token", &worker, &address]).failure();
     assert!(error.contains("a valid join token is necessary to join this cluster"), "{error}");
     assert!(cluster.ctl("m4", &["info"]).ok().contains("Swarm: inactive"));
-    // Existing nodes stay, and any manager accepts the new token.
+    // Existing nodes are unaffected, and any manager accepts the new token.
     join(&cluster, "m4", "worker", "m3");
     wait_nodes(
         &cluster,
@@ -68,10 +68,10 @@ fn join_token_sets_role_and_rotation_revokes_it() {
 #[test]
 fn promotes_worker_and_demotes_leader() {
     let cluster = Cluster::new(3, 1);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let output = cluster.ctl("m1", &["node", "promote", "w1"]).ok();
     assert_eq!(output, "Node w1 promoted to a manager in the swarm.");
-    eventually("w1 is reachable, and serves", || {
+    eventually("w1 is a reachable manager", || {
         let actual = nodes(&cluster, "w1");
         let reachable = actual.contains(&"w1 Ready Active Reachable".to_owned());
         if reachable { Ok(()) } else { Err(format!("{actual:?}")) }
@@ -80,11 +80,11 @@ fn promotes_worker_and_demotes_leader() {
 
     let output = cluster.ctl("m1", &["node", "demote", &leader]).ok();
     assert_eq!(output, format!("Manager {leader} demoted in the swarm."));
-    let successor = eventually("another leads", || match cluster.leader("w1") {
+    let successor = eventually("a new leader is elected", || match cluster.leader("w1") {
         Ok(now) if now != leader => Ok(now),
         other => Err(format!("{other:?}")),
     });
-    eventually("the former leader is a worker like any", || {
+    eventually("the former leader is a regular worker", || {
         let actual = nodes(&cluster, &successor);
         let worker = actual.contains(&format!("{leader} Ready Active"));
         let error = cluster.ctl(&leader, &["node", "ls"]).stderr;
@@ -111,13 +111,13 @@ fn drain_evicts_tasks_and_pause_blocks_new_tasks() {
 
     cluster.ctl("m1", &["node", "update", "--availability", "pause", "w2"]).ok();
     assert_eq!(cluster.ctl("m1", &["node", "update", "--availability", "drain", "w1"]).ok(), "w1");
-    eventually("the tasks of w1 run on m1", || {
+    eventually("tasks from w1 are running on m1", || {
         let hosts = cluster.task_hosts("m1", "s");
         let moved = hosts == ["m1", "m1", "m1", "m1", "w2", "w2"];
         if moved { Ok(()) } else { Err(format!("{hosts:?}")) }
     });
     wait_nodes(&cluster, "m1", &["m1 Ready Active Leader", "w1 Ready Drain", "w2 Ready Pause"]);
-    eventually("nothing is left on the drained node", || {
+    eventually("the drained node has no containers", || {
         let count = cluster.container_pids().len();
         if count == 6 { Ok(()) } else { Err(format!("{count} containers")) }
     });
@@ -128,7 +128,7 @@ fn drain_evicts_tasks_and_pause_blocks_new_tasks() {
     assert_eq!(
         cluster.task_hosts("m1", "s"),
         ["m1", "m1", "m1", "m1", "w1", "w1", "w2", "w2"],
-        "new tasks go to the node that is active again, none to the paused one"
+        "new tasks should be placed on the reactivated node, not the paused one"
     );
 }
 
@@ -148,17 +148,17 @@ fn removing_down_node_revokes_its_certificate() {
     });
     assert_eq!(cluster.ctl("m1", &["node", "rm", "w1"]).ok(), "w1");
     cluster.lab().start("w1").expect("start");
-    eventually("w1 knows that it was removed", || {
+    eventually("w1 reports that it was removed", || {
         let info = cluster.ctl("w1", &["info"]);
         let removed = info.stdout.contains("was removed from the swarm");
         if removed { Ok(()) } else { Err(format!("{info:?}")) }
     });
     assert_eq!(nodes(&cluster, "m1").len(), 2);
 
-    // The host can join again as a new node.
+    // The host can rejoin as a new node.
     cluster.ctl("w1", &["leave"]).ok();
     join(&cluster, "w1", "worker", "m2");
-    eventually("w1 is back", || {
+    eventually("w1 is ready again", || {
         let actual = nodes(&cluster, "m1");
         let ready = actual.contains(&"w1 Ready Active".to_owned());
         if ready { Ok(()) } else { Err(format!("{actual:?}")) }
@@ -171,7 +171,7 @@ fn force_removed_node_is_rejected_and_stops_tasks() {
     cluster.create("m1", &["--name", "s", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 2);
     cluster.ctl("m1", &["node", "rm", "--force", "w1"]).ok();
-    eventually("both tasks run on m1, and nothing else does", || {
+    eventually("both tasks run on m1 with no extra containers", || {
         let (hosts, containers) = (cluster.task_hosts("m1", "s"), cluster.container_pids());
         let moved = hosts == ["m1", "m1"] && containers.len() == 2;
         if moved { Ok(()) } else { Err(format!("{hosts:?} {containers:?}")) }
@@ -187,7 +187,7 @@ fn manager_needs_force_to_leave_unlike_worker() {
     cluster.wait_running("m1", "s", 4);
     assert_eq!(cluster.ctl("w1", &["leave"]).ok(), "Node left the swarm.");
     assert!(cluster.ctl("w1", &["info"]).ok().contains("Swarm: inactive"));
-    eventually("its container is gone and it is listed as down", || {
+    eventually("w1 is down and its container is removed", || {
         let (actual, count) = (nodes(&cluster, "m1"), cluster.container_pids().len());
         let down = actual.contains(&"w1 Down Active".to_owned());
         if down && count == 3 { Ok(()) } else { Err(format!("{count} {actual:?}")) }
@@ -198,12 +198,12 @@ fn manager_needs_force_to_leave_unlike_worker() {
     let error = cluster.ctl("m3", &["leave"]).failure();
     assert!(error.contains("leaves 2 managers out of 3"), "{error}");
     assert_eq!(cluster.ctl("m3", &["leave", "--force"]).ok(), "Node left the swarm.");
-    eventually("two managers go on", || {
+    eventually("two managers remain available", || {
         let actual = nodes(&cluster, "m1");
         let managers = actual.iter().filter(|n| n.ends_with("Leader") || n.ends_with("Reachable"));
         if managers.count() == 2 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
-    // The manager that was removed does not vote any more, so the other one can leave.
+    // The removed manager is no longer a voter, so a second one can leave.
     cluster.ctl("m2", &["leave", "--force"]).ok();
     cluster.ctl("m1", &["config", "create", "after", "/etc/hostname"]).ok();
     let error = cluster.ctl("m1", &["leave"]).failure();

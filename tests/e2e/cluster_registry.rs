@@ -1,4 +1,4 @@
-//! The registry that a cluster runs for itself: managers use it without configuration, and other machines with its login.
+//! The built-in cluster registry. Managers use it without configuration; other machines need its credentials.
 
 use std::fs;
 use std::process::Command;
@@ -6,14 +6,14 @@ use std::process::Command;
 use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
-/// Joins a host to the cluster of m1 as a manager.
+/// Joins a host to m1's cluster as a manager.
 fn join(cluster: &Cluster, node: &str) {
     let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
     let manager = format!("{}:2377", cluster.address("m1"));
     cluster.ctl(node, &["join", "--token", &token, &manager]).ok();
 }
 
-/// The digest by which a node knows an image in the registry.
+/// Returns the registry digest that `node` has recorded for `image`.
 fn digest(cluster: &Cluster, node: &str, image: &str) -> String {
     let format = "{{json .RepoDigests}}";
     let output = cluster.ctl(node, &["image", "inspect", "--format", format, image]).ok();
@@ -22,9 +22,9 @@ fn digest(cluster: &Cluster, node: &str, image: &str) -> String {
     entry.and_then(|name| name.split_once('@')).expect(&output).1.to_owned()
 }
 
-/// Runs skopeo on a host of the lab, which is no client of the node.
+/// Runs skopeo on m1. It accesses the registry directly, without the node's credentials.
 fn skopeo(cluster: &Cluster, args: &[&str]) -> Outcome {
-    let mut command = cluster.lab().command("m1", "skopeo").expect("the host is up");
+    let mut command = cluster.lab().command("m1", "skopeo").expect("host should be up");
     Outcome::run(command.args(args).env("TMPDIR", "/var/tmp"))
 }
 
@@ -49,19 +49,20 @@ fn registry_access_requires_manager_role_or_credentials() {
     cluster.ctl("m2", &["image", "tag", "busybox", image]).ok();
     cluster.ctl("m2", &["push", image]).ok();
     join(&cluster, "m3");
-    // Without other nodes' help: it is not named by its digest.
+    // Pulling by tag rules out a fetch from peers.
     eventually("the new node pulls from the registry", || {
         let pulled = cluster.ctl("m3", &["pull", image]);
         if pulled.code == Some(0) { Ok(()) } else { Err(pulled.stderr) }
     });
     assert_eq!(digest(&cluster, "m3", image), digest(&cluster, "m2", image));
 
-    // Whoever is no node needs the certificate and the login, and sees the same images.
+    // External clients need the certificate and the credentials, and get the same images.
     let inspect = |field: &str| {
         cluster.ctl("m1", &["registry", "inspect", "--format", &format!("{{{{.{field}}}}}")]).ok()
     };
-    let certificates = TempDir::new().expect("a folder");
-    fs::write(certificates.path().join("ca.crt"), inspect("Certificate")).expect("writable");
+    let certificates = TempDir::new().expect("failed to create temp directory");
+    fs::write(certificates.path().join("ca.crt"), inspect("Certificate"))
+        .expect("failed to write ca.crt");
     let certificates = certificates.path().display().to_string();
     let (name, credentials) =
         (format!("docker://{image}"), format!("swarm:{}", inspect("Password")));
@@ -74,7 +75,7 @@ fn registry_access_requires_manager_role_or_credentials() {
         [&inspect_args[..], &["--cert-dir", &certificates, "--creds", &credentials]].concat();
     assert_eq!(skopeo(&cluster, &authorized).ok(), digest(&cluster, "m2", image));
 
-    // And what they push has the same digest on the nodes.
+    // Images pushed by external clients keep their digest on the nodes.
     let copy = "docker://localhost:5000/copied:2";
     let flags = ["--preserve-digests", "--src-creds", &credentials, "--dest-creds", &credentials];
     let cert_args =
@@ -99,9 +100,9 @@ fn registry_access_requires_manager_role_or_credentials() {
 #[test]
 fn stack_builds_run_with_and_without_registry() {
     let cluster = Cluster::with_busybox(1, 1);
-    let dir = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("failed to create temp directory");
     let write = |name: &str, text: &str| {
-        fs::write(dir.path().join(name), text).expect("writable");
+        fs::write(dir.path().join(name), text).expect("failed to write file");
     };
     write(
         "Dockerfile",

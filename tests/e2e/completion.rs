@@ -1,15 +1,15 @@
-//! Shells complete the names that there are, as somebody types.
+//! Shell completion of object names.
 
 use support::{Cluster, Terminal};
 
-/// A cluster with the service warehouse.
+/// Starts a cluster with a service named `warehouse`.
 fn cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("warehouse", "");
     cluster
 }
 
-/// The shell on a terminal, with the completion that packages install.
+/// Starts a shell on a terminal with the packaged completion script loaded.
 fn shell(cluster: &Cluster, line: &str, setup: &str) -> Terminal {
     let line = format!("exec env TERM=dumb PS1='> ' {line}");
     let mut terminal = Terminal::run(&cluster.shell_command("m1", &line));
@@ -20,7 +20,7 @@ fn shell(cluster: &Cluster, line: &str, setup: &str) -> Terminal {
     terminal
 }
 
-/// Has the shell complete the name of a service in three places.
+/// Completes a service name in three different argument positions.
 fn complete(terminal: &mut Terminal) {
     terminal.type_keys("swarmctl service inspect -f 'is {{.Spec.Name}}' ware\t\n");
     terminal.wait_for("is warehouse");

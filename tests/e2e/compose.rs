@@ -1,11 +1,11 @@
-//! Containers get what the stack files of other clusters say.
+//! Compatibility with stack files written for other clusters.
 
 use std::path::Path;
 
 use support::{Cluster, Outcome};
 use tempfile::TempDir;
 
-/// A script that prints the values that the container has got. `DEVICE` is a folder of the host.
+/// Stack with a container that prints the values it received. `DEVICE` is replaced with a host directory.
 const EDGE_CASE_STACK: &str = r#"
 version: "3.8"
 services:
@@ -31,17 +31,20 @@ configs:
 "#;
 
 fn project_dir(compose: &str) -> TempDir {
-    let dir = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("failed to create temp directory");
     let shared = dir.path().join("shared");
-    std::fs::create_dir(&shared).expect("the folder is writable");
+    std::fs::create_dir(&shared).expect("failed to create directory");
     for (name, text) in [
         ("app.env", "PASS_WORD=tiger$Forest9 # '\n"),
         (".env", "FROM_DOTENV_=$apr1$Qx7d$abc\n"),
         ("conf.txt", "slot {{.Task.Slot}} of {{.Service.Name}} has {{env \"PASS_WORD\"}}\n"),
         ("shared/file", "shared\n"),
-        ("compose.yaml", &compose.replace("DEVICE", shared.to_str().expect("a path of letters"))),
+        (
+            "compose.yaml",
+            &compose.replace("DEVICE", shared.to_str().expect("path should be valid UTF-8")),
+        ),
     ] {
-        std::fs::write(dir.path().join(name), text).expect("the folder is writable");
+        std::fs::write(dir.path().join(name), text).expect("failed to write file");
     }
     dir
 }
@@ -71,7 +74,7 @@ fn values_volumes_and_templates_survive_deploy_and_config() {
     let container = &cluster.service_containers("wild_app")[0];
     let entry = container.run("grep node.internal /etc/hosts").ok();
     assert!(entry.starts_with(&cluster.address("m1")), "{entry}");
-    let other_dir = TempDir::new().expect("a folder");
+    let other_dir = TempDir::new().expect("failed to create temp directory");
     let path = dir.path().join("compose.yaml").display().to_string();
     let line = format!("swarmctl stack config -c {path} | swarmctl stack deploy -q -c - wild");
     let output = run(&cluster, other_dir.path(), &line).ok();
@@ -101,12 +104,12 @@ fn manager_errors_include_compose_file_position() {
     let cluster = Cluster::with_busybox(1, 0);
     let text = "services:\n  one: {image: busybox}\n  two:\n    image: busybox\n    \
                 deploy: {resources: {limits: {memory: 1m}}}\n  zoo: {image: busybox}\n";
-    let dir = TempDir::new().expect("a folder");
-    std::fs::write(dir.path().join("compose.yaml"), text).expect("the folder is writable");
+    let dir = TempDir::new().expect("failed to create temp directory");
+    std::fs::write(dir.path().join("compose.yaml"), text).expect("failed to write compose.yaml");
     let error = run(&cluster, dir.path(), "swarmctl stack deploy -c compose.yaml s").failure();
     assert!(error.starts_with("error: compose.yaml:3:3: services.two: service s_two:"), "{error}");
     let text = "services: {one: {image: busybox, links: [two]}}\n";
-    std::fs::write(dir.path().join("compose.yaml"), text).expect("the folder is writable");
+    std::fs::write(dir.path().join("compose.yaml"), text).expect("failed to write compose.yaml");
     for subcommand in ["config -c compose.yaml", "deploy -c compose.yaml s"] {
         let line = format!("swarmctl stack {subcommand} --strict");
         let error = run(&cluster, dir.path(), &line).failure();

@@ -1,8 +1,8 @@
-//! `swarmctl run` and its relatives, on the node itself and on others.
+//! `swarmctl run` and related container commands, on local and remote nodes.
 
 use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
-/// `swarmctl LINE` on m1, the words separated by spaces.
+/// Runs `swarmctl MAX_LINE_BYTES` on m1, splitting `line` on spaces.
 fn run(cluster: &Cluster, line: &str) -> Outcome {
     cluster.ctl("m1", &line.split(' ').collect::<Vec<_>>())
 }
@@ -11,7 +11,7 @@ fn run(cluster: &Cluster, line: &str) -> Outcome {
 fn runs_and_manages_container_on_remote_node() {
     let cluster = Cluster::with_busybox(1, 2);
     let run = |line: &str| run(&cluster, line);
-    // The image comes from this node.
+    // The image is copied from the local node.
     let outcome = run("run --rm --node w1 busybox nothere");
     assert_eq!(outcome.code, Some(127), "{outcome:#?}");
     let line =
@@ -20,7 +20,7 @@ fn runs_and_manages_container_on_remote_node() {
     assert_eq!((outcome.code, &*outcome.stderr), (Some(7), "e\n"), "{outcome:#?}");
 
     run("run -d --node w1 --name box -e A=b busybox sleep 1000").ok();
-    // Its node need not be named again.
+    // Later commands locate the container without `--node`.
     assert!(run("exec box env").ok().contains("A=b"));
     let output = run("ps --nodes --format {{.Node}}/{{.Names}}").ok();
     assert_eq!(output, "w1/box");
@@ -36,11 +36,14 @@ fn runs_and_manages_container_on_remote_node() {
     assert_eq!(run("diff chest").ok(), "A /new");
     run("cp chest:/new chest:/newer").ok();
     assert!(run("cp chest:/ chest:/copy").failure().contains("cannot copy chest:/ into itself"));
-    // What the kernel shows there is not copied.
-    let copy = tempfile::tempdir().expect("a folder");
+    // The contents of kernel filesystems such as /proc are not copied.
+    let copy = tempfile::tempdir().expect("failed to create temp directory");
     run(&format!("cp chest:/. {}", copy.path().display())).ok();
     assert!(copy.path().join("newer").exists());
-    assert_eq!(std::fs::read_dir(copy.path().join("proc")).expect("a folder").count(), 0);
+    assert_eq!(
+        std::fs::read_dir(copy.path().join("proc")).expect("failed to read proc directory").count(),
+        0
+    );
     run("stop -t 0 chest").ok();
     assert_eq!(run("wait chest").ok(), "137");
     assert!(run("exec chest true").failure().contains("is not running"));
@@ -68,7 +71,7 @@ fn detaches_and_reattaches_terminal_on_remote_node() {
     let mut terminal = Terminal::run(&cluster.ctl_command("m1", &line));
     terminal.wait_for("> ");
     terminal.resize(50, 132);
-    eventually("the shell's terminal has the user's size", || {
+    eventually("the container's terminal size matches the client's", || {
         terminal.type_keys("stty size\n");
         let output = terminal.wait_for("\n> ");
         if output.contains("50 132") { Ok(()) } else { Err(output) }
@@ -101,7 +104,7 @@ fn docker_cli_reaches_task_containers_on_remote_nodes() {
     assert_eq!(Outcome::run(&mut docker(&["ps", "-q"])).ok(), "");
     let mut terminal = Terminal::run(&docker(&["exec", "-it", "-e", "PS1=> ", &id, "sh"]));
     terminal.wait_for("> ");
-    eventually("the shell's terminal has the user's size", || {
+    eventually("the container's terminal size matches the client's", || {
         terminal.type_keys("stty size\n");
         let output = terminal.wait_for("\n> ");
         if output.contains("24 80") { Ok(()) } else { Err(output) }
@@ -110,6 +113,6 @@ fn docker_cli_reaches_task_containers_on_remote_nodes() {
     assert_eq!(terminal.wait(), Some(5));
     let output = Outcome::run(&mut docker(&["inspect", "-f", "{{.Name}}", &id])).ok();
     assert!(output.starts_with("/s.1."), "{output}");
-    // The name of a service is not one of a container.
+    // A service name does not identify a container.
     Outcome::run(&mut docker(&["inspect", "--type", "container", "s"])).failure();
 }

@@ -1,4 +1,4 @@
-//! Containers that people run by hand on a host, with Docker's own command line. The host is in no cluster.
+//! Standalone containers, driven by the Docker CLI on a host that is not part of a cluster.
 
 use std::net::UdpSocket;
 use std::process::Stdio;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use support::docker::DockerCli;
 use support::{Cluster, Container, Outcome, Terminal, eventually, find_tool, get};
 
-/// A host with the busybox image, and the command line for it.
+/// A host with the busybox image and a Docker CLI connected to it.
 struct Host {
     cluster: Cluster,
     docker: DockerCli,
 }
 
 impl Host {
-    /// None if there is no `docker`.
+    /// Returns `None` if `docker` is not installed.
     fn new() -> Option<Self> {
         find_tool("docker")?;
         let cluster = Cluster::unjoined(1);
@@ -23,14 +23,14 @@ impl Host {
         Some(Self { cluster, docker })
     }
 
-    /// Runs `docker LINE`.
+    /// Runs `docker MAX_LINE_BYTES`.
     fn docker(&self, line: &str) -> Outcome {
         self.docker.shell(&format!("docker {line}"))
     }
 
-    /// Waits until `docker LINE` says `text`.
+    /// Waits until the output of `docker MAX_LINE_BYTES` contains `text`.
     fn wait_output(&self, line: &str, text: &str) {
-        eventually(&format!("{line} says {text:?}"), || {
+        eventually(&format!("{line} prints {text:?}"), || {
             let outcome = self.docker(line);
             if outcome.stdout.contains(text) {
                 Ok(())
@@ -40,19 +40,19 @@ impl Host {
         });
     }
 
-    /// How many folders of containers there are.
+    /// Returns the number of container state directories.
     fn container_dirs(&self) -> usize {
         let dirs = std::fs::read_dir(self.cluster.state_dir("m1").join("containers"));
         dirs.map_or(0, Iterator::count)
     }
 
-    /// Whatever there is of containers.
+    /// Summarizes existing containers, volumes, directories, shims and links, for leak detection.
     fn leftovers(&self) -> String {
         let ids = self.docker("ps -aq").ok() + &self.docker("volume ls -q").ok();
         let (dirs, shims) = (self.container_dirs(), self.cluster.shims());
         let links =
             self.cluster.on_host("m1", "ip -o link | wc -l; ls /run/swarmd/net/net/sandbox");
-        format!("{ids} {dirs} folders, shims {shims:?}, links {}", links.ok())
+        format!("{ids} {dirs} directories, shims {shims:?}, links {}", links.ok())
     }
 }
 
@@ -60,7 +60,7 @@ impl Host {
 fn run_forwards_streams_and_exit_code_without_leaks() {
     let Some(host) = Host::new() else { return };
     let run = |line: &str| host.docker(&format!("run --rm {line}"));
-    // The first one makes the network that all of them use.
+    // The first run creates the default network, which later runs share.
     run("busybox true").ok();
     let before = host.leftovers();
     let outcome = run("-v /kept busybox sh -c 'echo out; echo err >&2; exit 7'");
@@ -76,12 +76,12 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
     }
     let sums = "seq 300000 | md5sum; seq 300000 | docker run --rm -i busybox md5sum";
     let sums = host.docker.shell(sums).ok();
-    let (expected, actual) = sums.split_once('\n').expect("two lines");
+    let (expected, actual) = sums.split_once('\n').expect("output should have two lines");
     assert_eq!(expected, actual);
     let killed = "docker run --rm --name victim busybox sleep 1000 & \
                   until docker kill victim 2>/dev/null; do :; done; wait $!";
     assert_eq!(host.docker.shell(killed).code, Some(137));
-    eventually("nothing is left", || match host.leftovers() {
+    eventually("all container resources are released", || match host.leftovers() {
         none if none == before => Ok(()),
         some => Err(format!("{some}, not {before}")),
     });
@@ -115,7 +115,7 @@ fn detaches_and_reattaches_terminal() {
     let mut shell = on_terminal("exec docker run -it --name shell -e 'PS1=> ' busybox sh");
     shell.wait_for("> ");
     let has_size = |shell: &mut Terminal, size: &str| {
-        eventually("the shell's terminal has the user's size", || {
+        eventually("the container's terminal size matches the client's", || {
             shell.type_keys("stty size\n");
             let output = shell.wait_for("\n> ");
             if output.contains(size) { Ok(()) } else { Err(output) }
@@ -124,7 +124,7 @@ fn detaches_and_reattaches_terminal() {
     has_size(&mut shell, "24 80");
     shell.resize(50, 132);
     has_size(&mut shell, "50 132");
-    // The shell survives what interrupts its command.
+    // Ctrl-C interrupts the command, not the shell.
     shell.type_keys("echo begun; sleep 1000\n");
     shell.wait_for("\nbegun");
     shell.type_keys("\x03");
@@ -154,15 +154,15 @@ fn detaches_and_reattaches_terminal() {
 fn inspects_updates_and_restarts_running_container() {
     let Some(host) = Host::new() else { return };
     let docker = |line: &str| host.docker(line).ok();
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let path = |name: &str| dir.path().join(name).display().to_string();
-    std::fs::write(dir.path().join("page"), "hello").expect("writable");
+    std::fs::write(dir.path().join("page"), "hello").expect("failed to write page");
     let serve = "sh -c 'echo serves; exec httpd -f -p 80 -h /tmp'";
     docker(&format!("create --name web --label tier=front -p 8080:80 busybox {serve}"));
     docker(&format!("cp {} web:/tmp/index.html", path("page")));
     docker("start web");
     let address = host.cluster.address("m1");
-    assert_eq!(eventually("the page comes", || get(&address, 8080)), "hello");
+    assert_eq!(eventually("the page is served", || get(&address, 8080)), "hello");
 
     let list = "ps --filter label=tier=front --filter status=running --filter publish=8080 \
                   --format '{{.Names}} {{.Image}} {{.Ports}} {{.Label \"tier\"}}'";
@@ -180,7 +180,7 @@ fn inspects_updates_and_restarts_running_container() {
     }
     docker(&format!("cp web:/tmp {}", path("copy")));
     let copy = std::fs::read_to_string(dir.path().join("copy/index.html"));
-    assert_eq!(copy.expect("a copy"), "better\n");
+    assert_eq!(copy.expect("failed to read copied file"), "better\n");
 
     docker("rename web shop");
     docker("update --memory 64m --memory-swap 64m --restart unless-stopped shop");
@@ -196,7 +196,10 @@ fn inspects_updates_and_restarts_running_container() {
     assert_eq!(docker("cp shop:/tmp/index.html - | tar xO"), "better");
     assert_eq!(docker("ps -a --format '{{.Names}} {{.State}}'"), "shop exited");
     docker("start shop");
-    assert_eq!(eventually("the page comes again", || get(&address, 8080)), "better\n");
+    assert_eq!(
+        eventually("the page is served after the restart", || get(&address, 8080)),
+        "better\n"
+    );
     assert!(host.docker("rm shop").failure().contains("stop the container before"));
     docker("rm -f shop");
 }
@@ -212,11 +215,17 @@ fn log_options_and_restart_policies_work() {
     let follow_line = "docker logs -f --tail 1 count > said & \
                     until grep -q 3 said; do sleep 0.02; done; \
                     docker exec count touch /go; wait $!; cat said";
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mut follow = host.docker.shell_command(follow_line);
     assert_eq!(Outcome::run(follow.current_dir(dir.path())).ok(), "3\n4");
     let stamped = docker("logs -t count");
-    let last = stamped.lines().last().expect("a line").split(' ').next().expect("a time");
+    let last = stamped
+        .lines()
+        .last()
+        .expect("log should not be empty")
+        .split(' ')
+        .next()
+        .expect("line should have a timestamp");
     assert_eq!(docker(&format!("logs --since {last} count")), "4");
     assert_eq!(docker(&format!("logs --until {last} count | head -n 3")), "1\n2\n3");
 
@@ -224,7 +233,7 @@ fn log_options_and_restart_policies_work() {
     let state = "inspect -f '{{.State.Status}} {{.State.ExitCode}} {{.RestartCount}}'";
     host.wait_output(&format!("{state} tries"), "exited 3 2");
     assert_eq!(docker("logs tries"), "try\ntry\ntry");
-    // One that is started again and again is stopped between two runs.
+    // A container in a restart loop can be stopped between runs.
     docker("run -d --name busy --restart always busybox false");
     host.wait_output(&format!("{state} busy"), " 1 1");
     docker("stop busy");
@@ -236,7 +245,7 @@ fn log_options_and_restart_policies_work() {
     host.cluster.lab().start("m1").expect("start");
     host.wait_output(&format!("{state} back"), "running 0 ");
     docker("rm -f count tries busy back");
-    // What they had is free again: a host gives the same address to the next one.
+    // Their addresses were released, so the next container gets the first one again.
     assert!(docker("run --rm busybox ip addr").contains(" 172.17.0.2/16 "));
 }
 
@@ -256,9 +265,13 @@ fn local_networks_provide_dns_and_published_ports() {
             page if page.stdout == "front\n" => Ok(()),
             other => Err(other.stderr),
         };
-        eventually(&format!("{name} answers"), responds);
+        eventually(&format!("{name} responds"), responds);
     }
-    assert_ne!(fetch("bridge", "web").code, Some(0), "it is in another network");
+    assert_ne!(
+        fetch("bridge", "web").code,
+        Some(0),
+        "web should be unreachable from another network"
+    );
     assert_eq!(fetch("container:web", "127.0.0.1").ok(), "front");
     docker("network create other");
     docker("network connect --alias second other web");
@@ -268,16 +281,17 @@ fn local_networks_provide_dns_and_published_ports() {
     assert!(host.docker("network rm shop").stderr.contains("has active endpoints"));
 
     let address = host.cluster.address("m1");
-    assert_eq!(eventually("the port leads there", || get(&address, 8080)), "front\n");
-    let pid = docker("inspect -f '{{.State.Pid}}' web").parse().expect("a process");
+    assert_eq!(eventually("the published port responds", || get(&address, 8080)), "front\n");
+    let pid = docker("inspect -f '{{.State.Pid}}' web").parse().expect("PID should be a number");
     let web = Container { node: "m1".into(), task: "web".into(), pid };
-    let server = web.in_network(|| UdpSocket::bind("0.0.0.0:5353")).expect("a port");
-    let client = UdpSocket::bind("0.0.0.0:0").expect("a port");
+    let server =
+        web.in_network(|| UdpSocket::bind("0.0.0.0:5353")).expect("failed to bind server socket");
+    let client = UdpSocket::bind("0.0.0.0:0").expect("failed to bind client socket");
     let timeout = Some(Duration::from_millis(200));
     for socket in [&server, &client] {
-        socket.set_read_timeout(timeout).expect("a timeout");
+        socket.set_read_timeout(timeout).expect("failed to set read timeout");
     }
-    eventually("a datagram comes and is answered", || {
+    eventually("a UDP round trip succeeds", || {
         let mut buffer = [0; 16];
         let mut exchange = || -> std::io::Result<usize> {
             client.send_to(b"ping", (&*address, 8053))?;
@@ -302,8 +316,8 @@ fn killed_daemon_neither_loses_nor_leaks_containers() {
         let work =
             "while :; do docker exec stays true; docker run --rm -v /kept busybox true; done";
         let mut workload = host.docker.shell_command(work);
-        let mut workload = workload.stderr(Stdio::null()).spawn().expect("a shell");
-        eventually("a container is created, runs, or is removed", || {
+        let mut workload = workload.stderr(Stdio::null()).spawn().expect("failed to start shell");
+        eventually("a container is being created, running or being removed", || {
             match (round % 3, host.container_dirs(), host.cluster.shims().len()) {
                 (0, 2, _) | (1, _, 2) | (2, 1, 1) => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -311,17 +325,17 @@ fn killed_daemon_neither_loses_nor_leaks_containers() {
         });
         host.cluster.lab().kill("m1").expect("kill");
         host.cluster.lab().start("m1").expect("start");
-        workload.kill().and_then(|()| workload.wait()).expect("it ends");
+        workload.kill().and_then(|()| workload.wait()).expect("failed to stop shell");
         assert_eq!(process(), expected);
         let prune = "docker ps -aq -f status=created -f status=exited | xargs -r docker rm -v";
-        eventually("nothing is left of the others", || {
+        eventually("the short-lived containers are cleaned up", || {
             host.docker.shell(prune);
             let after = host.leftovers();
             if after == before { Ok(()) } else { Err(format!("{after}, not {before}")) }
         });
     }
     let address = host.cluster.address("m1");
-    eventually("the port still leads there", || {
+    eventually("the published port still responds", || {
         get(&address, 8080).or_else(
             |head| {
                 if head.contains(" 404 ") { Ok(head) } else { Err(head) }

@@ -1,17 +1,18 @@
-//! Files of daemons are damaged while these are down. Everything that does not need the files goes on, and the log names them.
+//! Recovery from state files that were corrupted while the daemon was down. Anything that does not depend on the files
+//! keeps working, and the log identifies them.
 
 use std::time::Duration;
 
 use support::{Cluster, eventually};
 
-/// Shell commands that damage a file: they empty it, truncate it or delete it.
+/// Shell commands that empty, truncate or delete the file `$F`.
 const CORRUPTIONS: [&str; 3] = [": > $F", "truncate -s $(($(stat -c %s $F) / 2)) $F", "rm $F"];
-/// Files in the daemon's state folder.
+/// Paths relative to the daemon's state directory.
 const FILES: &str = "cluster/node.json cluster/agent/networks cluster/agent/tasks/*.task";
 const IDENTITY: &str = "cluster/certificates/swarm-node.pem";
 
 fn log(cluster: &Cluster, node: &str) -> String {
-    let path = cluster.lab().log(node).expect("a host");
+    let path = cluster.lab().log(node).expect("host should exist");
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
@@ -36,7 +37,10 @@ fn daemon_starts_with_corrupted_state_files() {
         cluster.lab().kill("w1").expect("kill");
         run_in_state_dir(&cluster, "w1", &format!("for F in {FILES}; do {corruption}; done"));
         cluster.lab().start("w1").expect("start");
-        cluster.lab().wait_ready("w1", Duration::from_secs(60)).expect("it answers");
+        cluster
+            .lab()
+            .wait_ready("w1", Duration::from_secs(60))
+            .expect("daemon should become ready");
         run_on_worker(&cluster, name);
     }
     cluster.wait_running("m1", "first", 1);
@@ -52,19 +56,19 @@ fn manager_without_identity_reports_fix_and_keeps_store() {
     let cluster = Cluster::new(1, 0);
     cluster.lab().kill("m1").expect("kill");
     run_in_state_dir(&cluster, "m1", &format!("mv {IDENTITY} kept"));
-    // The daemon ends at once.
+    // The daemon exits immediately.
     let _ = cluster.lab().start("m1");
-    eventually("it says what is missing, and what to do", || {
+    eventually("the log explains the problem and the fix", || {
         let log = log(&cluster, "m1");
         let logged = log.contains("its identity is missing") && log.contains("join again");
         if logged { Ok(()) } else { Err(log) }
     });
-    // It says so a moment before it has ended.
+    // The message is logged shortly before the daemon exits.
     let _ = cluster.lab().kill("m1");
     run_in_state_dir(&cluster, "m1", &format!("mv kept {IDENTITY}"));
     cluster.lab().start("m1").expect("start");
-    cluster.lab().wait_ready("m1", Duration::from_secs(60)).expect("it answers");
-    eventually("it leads as before", || {
+    cluster.lab().wait_ready("m1", Duration::from_secs(60)).expect("daemon should become ready");
+    eventually("m1 is the leader again", || {
         let output = cluster.ctl("m1", &["node", "ls"]);
         if output.stdout.contains("Leader") { Ok(()) } else { Err(format!("{output:?}")) }
     });

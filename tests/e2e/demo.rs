@@ -1,11 +1,11 @@
-//! The demo stack of the quickstart: nginx, three web tasks, redis on a volume.
+//! The quickstart demo stack: nginx, three web tasks, and redis with a volume.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use support::{Cluster, Outcome, binary, eventually, get, workspace};
 
-/// Loads the images of the demo on m1. They are made from Debian's packages, if they are missing.
+/// Loads the demo images on m1, building them from Debian packages if necessary.
 pub fn load_images(cluster: &Cluster) {
     let dir = workspace().join("target/images/demo");
     let mut build = Command::new("sh");
@@ -17,7 +17,7 @@ pub fn load_images(cluster: &Cluster) {
     }
 }
 
-/// The text after `key` on a line of the page.
+/// Returns the rest of the page line that starts with `key`.
 fn field(page: &str, key: &str) -> String {
     let line = page.lines().find_map(|line| line.strip_prefix(key));
     line.unwrap_or_else(|| panic!("no {key:?} in {page:?}")).trim().to_owned()
@@ -29,7 +29,7 @@ fn visits(page: &str) -> u64 {
     digits.parse().unwrap_or_else(|_| panic!("{page}"))
 }
 
-/// Three nodes with the demo stack, as in the quickstart.
+/// Starts three nodes and deploys the demo stack, as in the quickstart.
 pub fn deploy_demo() -> Cluster {
     let cluster = Cluster::new(3, 0);
     load_images(&cluster);
@@ -48,10 +48,11 @@ fn demo_stack_serves_page_and_persists_counter() {
     let front = cluster.task_hosts("m1", "demo_nginx");
     let other = ["m1", "m2", "m3"].into_iter().find(|node| front != [*node]).unwrap();
     let address = cluster.address(other);
-    let first = eventually("the page comes through a node without nginx", || get(&address, 8080));
+    let first =
+        eventually("the page is served through a node without nginx", || get(&address, 8080));
     let mut served = BTreeSet::from([field(&first, "task: ")]);
     let mut before = visits(&first);
-    eventually("all three web tasks have served", || {
+    eventually("all three web tasks have served a request", || {
         let page = get(&address, 8080)?;
         assert!(visits(&page) > before, "{page}");
         before = visits(&page);
@@ -69,8 +70,8 @@ fn demo_stack_serves_page_and_persists_counter() {
     let old = cluster.service_containers("demo_redis");
     cluster.shell("m1", &pin).ok();
     let new = cluster.service_containers("demo_redis");
-    assert_ne!(old[0].task, new[0].task, "another task, on the same volume");
-    eventually("the count goes on where it was", || {
+    assert_ne!(old[0].task, new[0].task, "the redis task should have been replaced");
+    eventually("the counter continues from its previous value", || {
         let page = get(&address, 8080)?;
         if page.contains("unknown") {
             return Err(page);

@@ -1,5 +1,4 @@
-//! Nodes with full disks: running tasks go on, new ones are refused with the reason, and everything works again when there is
-//! space.
+//! Full disks: running tasks continue, new ones are rejected with a reason, and the node recovers once space is available.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +6,7 @@ use support::{Cluster, busybox, eventually};
 
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 
-/// A small file system in place of a folder of a node's daemon, which is restarted. The test can fill it.
+/// A small tmpfs that a test can fill, mounted over a daemon directory. Mounting it restarts the daemon.
 struct SmallDisk<'c> {
     cluster: &'c Cluster,
     node: &'static str,
@@ -20,7 +19,7 @@ impl<'c> SmallDisk<'c> {
         let dir = dir.trim_end_matches('/').to_owned();
         cluster.lab().kill(node).expect("kill");
         let disk = Self { cluster, node, dir };
-        // The mount is deleted with the lab.
+        // The mount is removed together with the lab.
         disk.run(&format!(
             "cp -a $DISK $DISK.old && mount -t tmpfs -o size={megabytes}m small $DISK && \
              cp -a $DISK.old/. $DISK/ && rm -r $DISK.old"
@@ -33,13 +32,13 @@ impl<'c> SmallDisk<'c> {
         self.cluster.on_host(self.node, &format!("set -e; DISK={}; {line}", self.dir)).ok()
     }
 
-    /// Fills the disk until this many kilobytes are free.
+    /// Fills the disk until `free_kb` kilobytes remain.
     fn fill(&self, free_kb: u32) {
         let free = "$(df --output=avail -k $DISK | tail -n 1)";
         self.run(&format!("head -c $(({free} - {free_kb}))k /dev/zero > $DISK/others || true"));
     }
 
-    /// Frees the disk.
+    /// Releases the space used by `fill`.
     fn clear(&self) {
         self.run("rm $DISK/others");
     }
@@ -51,7 +50,7 @@ fn create(cluster: &Cluster, node: &str, name: &str) -> Result<(), String> {
 }
 
 fn pids(cluster: &Cluster) -> Vec<i32> {
-    MANAGERS.map(|node| cluster.process(node, "swarmd").expect("a daemon")).to_vec()
+    MANAGERS.map(|node| cluster.process(node, "swarmd").expect("daemon should be running")).to_vec()
 }
 
 #[test]
@@ -61,14 +60,16 @@ fn full_manager_disks_reject_only_new_objects() {
     cluster.create("m1", &["--name", "old", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let disks = MANAGERS.map(|node| SmallDisk::mount(&cluster, node, "cluster/raft", 48));
-    eventually("the managers are back", || create(&cluster, "m1", "first"));
+    eventually("the managers are available again", || create(&cluster, "m1", "first"));
     let daemons = pids(&cluster);
 
     for disk in &disks {
         disk.fill(0);
-        // If it was the leader, it hands over to another manager.
-        eventually("others take in what is new", || create(&cluster, disk.node, disk.node));
-        eventually("the node's row says so", || {
+        // If this manager is the leader, it transfers leadership.
+        eventually("the other managers accept new objects", || {
+            create(&cluster, disk.node, disk.node)
+        });
+        eventually("node ls reports the disk pressure", || {
             let output = cluster.ctl("m1", &["node", "ls"]).stdout;
             let reports_pressure =
                 |line: &str| line.contains(disk.node) && line.contains(" left on ");
@@ -78,17 +79,17 @@ fn full_manager_disks_reject_only_new_objects() {
     }
 
     disks.iter().for_each(|disk| disk.fill(0));
-    let error = eventually("what is new is refused", || match create(&cluster, "m2", "more") {
+    let error = eventually("new objects are rejected", || match create(&cluster, "m2", "more") {
         Ok(()) => Err(cluster.ctl("m2", &["config", "rm", "more"]).ok()),
         Err(error) => Ok(error),
     });
     assert!(error.contains("no room on manager m") && error.contains(" left on "), "{error}");
     let scaled = cluster.ctl("m1", &["service", "scale", "-d", "s=5"]).failure();
     assert!(scaled.contains("no room on manager m"), "{scaled}");
-    // A daemon that is started on a full disk behaves in the same way.
+    // A daemon that starts on a full disk behaves the same way.
     cluster.lab().kill("m3").expect("kill");
     cluster.lab().start("m3").expect("start");
-    eventually("it answers", || {
+    eventually("m3 responds", || {
         let output = cluster.ctl("m3", &["service", "ls", "--format", "{{.Name}}"]);
         if output.stdout.contains("old") { Ok(()) } else { Err(output.stderr) }
     });
@@ -99,10 +100,10 @@ fn full_manager_disks_reject_only_new_objects() {
     assert!(doctor.stdout.contains("nothing new is taken in any more"), "{doctor:?}");
 
     disks.iter().for_each(SmallDisk::clear);
-    eventually("what is new is taken in again", || create(&cluster, "m1", "last"));
+    eventually("new objects are accepted again", || create(&cluster, "m1", "last"));
     cluster.ctl("m1", &["service", "scale", "-d", "s=4"]).ok();
     cluster.wait_running("m1", "s", 4);
-    assert_eq!(pids(&cluster)[..2], daemons[..2], "no daemon has ended");
+    assert_eq!(pids(&cluster)[..2], daemons[..2], "no daemon should have restarted");
 }
 
 #[test]
@@ -121,7 +122,7 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     cluster.on_host("m1", &format!("{layer} > {archive}")).ok();
     cluster.ctl("m1", &["image", "import", &archive, "other:1"]).ok();
 
-    // This is less than a twentieth, but enough for new tasks.
+    // Less than 5% free, but still enough to start tasks.
     disk.fill(7_000);
     let new =
         ["--name", "new", "--restart-delay", "1s", "other:1", "/bin/busybox", "sleep", "1000"];
@@ -137,10 +138,13 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     cluster.wait_running("m1", "new", 1);
     let log = cluster.wait_logged("m1", "says", "bytes of output were dropped");
     assert!(log.contains("line 3"), "{log}");
-    assert!(cluster.container_pids().is_superset(&containers), "the container went on");
+    assert!(
+        cluster.container_pids().is_superset(&containers),
+        "the container should have kept running"
+    );
 }
 
-/// Waits until a service that always prints has logged nothing for a while: its output is dropped.
+/// Waits until the log of a continuously printing service stops growing, which means its output is being dropped.
 fn wait_silent(cluster: &Cluster, service: &str) {
     const QUIET_PERIOD: Duration = Duration::from_secs(1);
     let mut last = (String::new(), Instant::now());

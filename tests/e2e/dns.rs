@@ -1,4 +1,4 @@
-//! Names are resolved while the daemon is down, and while one process takes over from another.
+//! DNS remains available while the daemon is down and while one DNS server process hands over to another.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,13 +12,13 @@ use support::{Cluster, Container, binary, eventually};
 use swarm_dns::stub::SERVER;
 
 const DNS_BINARY: &str = "swarmd-dns";
-/// How long an answer may take. Beyond this, the C library of a program would repeat its query.
+/// Maximum response time. Beyond this, a C library resolver would retry the query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the daemon is down.
+/// Duration of the daemon outage.
 const OUTAGE: Duration = Duration::from_secs(4);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A name server that answers every query with no records.
+/// Starts a DNS server that responds to every query with no records, and returns its address.
 fn upstream(cluster: &Cluster, node: &str) -> String {
     let address: Ipv4Addr = cluster.address(node).parse().unwrap();
     let socket =
@@ -33,7 +33,7 @@ fn upstream(cluster: &Cluster, node: &str) -> String {
     address.to_string()
 }
 
-/// Names that a container resolves again and again.
+/// Client that resolves names in a loop from inside a container.
 struct QueryLoop<'a> {
     container: &'a Container,
     expected: BTreeSet<Ipv4Addr>,
@@ -41,7 +41,7 @@ struct QueryLoop<'a> {
     rounds: AtomicUsize,
 }
 
-/// Ends the thread when the test ends, also by a panic.
+/// Stops the query thread on drop, including after a panic.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -51,7 +51,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 impl QueryLoop<'_> {
-    /// Returns the time of the slowest answer, and the failures.
+    /// Runs until stopped, and returns the maximum latency and the failures.
     fn run(&self) -> (Duration, Vec<String>) {
         let (mut slowest, mut failures) = (Duration::ZERO, Vec::new());
         while !self.done.load(Ordering::Relaxed) {
@@ -70,14 +70,16 @@ impl QueryLoop<'_> {
 
     fn wait_for_progress(&self) {
         let before = self.rounds.load(Ordering::Relaxed);
-        eventually("it goes on asking", || match self.rounds.load(Ordering::Relaxed) {
-            now if now > before + 100 => Ok(()),
-            now => Err(format!("{before}, {now}")),
+        eventually("another 100 query rounds complete", || {
+            match self.rounds.load(Ordering::Relaxed) {
+                now if now > before + 100 => Ok(()),
+                now => Err(format!("{before}, {now}")),
+            }
         });
     }
 }
 
-/// Replaces a program by a copy of itself in another file, as an upgrade does.
+/// Replaces the binary with a new copy (a new inode), as an upgrade does.
 fn install(to: &Path) {
     let new = to.with_extension("new");
     std::fs::copy(binary(DNS_BINARY), &new).unwrap();
@@ -102,7 +104,7 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
     let client = cluster.container("client", "m1");
-    let expected = eventually("web has a name", || client.resolve("web"));
+    let expected = eventually("web resolves", || client.resolve("web"));
     let expected = expected.iter().map(|address| address.parse().unwrap()).collect();
     let (done, rounds) = (AtomicBool::new(false), AtomicUsize::new(0));
     let queries = QueryLoop { container: &client, expected, done, rounds };
@@ -113,19 +115,23 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
         queries.wait_for_progress();
         cluster.lab().kill("m1").unwrap();
         let killed = Instant::now();
-        eventually("it has been down for long enough", || match killed.elapsed() {
+        eventually("the outage has lasted long enough", || match killed.elapsed() {
             down if down > OUTAGE => Ok(()),
             down => Err(format!("{down:?}")),
         });
         queries.wait_for_progress();
         start(&cluster);
         cluster.create_idle("later", "--network net");
-        eventually("a new name is told", || client.resolve("later"));
-        assert_eq!(cluster.process("m1", DNS_BINARY), Ok(first), "the daemon has found it again");
+        eventually("the new service resolves", || client.resolve("later"));
+        assert_eq!(
+            cluster.process("m1", DNS_BINARY),
+            Ok(first),
+            "the daemon should adopt the running DNS server"
+        );
         cluster.lab().kill("m1").unwrap();
         install(&dns_path);
         start(&cluster);
-        eventually("another one has taken over, and the first has ended", || {
+        eventually("a new DNS server has replaced the old one", || {
             match (Path::new(&format!("/proc/{first}")).exists(), cluster.process("m1", DNS_BINARY))
             {
                 (false, Ok(pid)) => Ok(pid),
@@ -137,7 +143,7 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
         thread.join().unwrap()
     });
     let rounds = queries.rounds.load(Ordering::Relaxed);
-    println!("{rounds} times two names, slowest answer {slowest:.1?}");
+    println!("{rounds} rounds of two queries, max latency {slowest:.1?}");
     assert!(
         failures.is_empty(),
         "{} of {rounds}: {:?}",
@@ -154,16 +160,16 @@ fn dns_server_restarts_and_exits_on_leave() {
     cluster.create_idle("web", "--network net");
     cluster.wait_running("m1", "web", 1);
     let web = cluster.container("web", "m1");
-    let expected = eventually("it has a name", || web.resolve("web"));
+    let expected = eventually("web resolves", || web.resolve("web"));
     let before = cluster.process("m1", DNS_BINARY).unwrap();
     kill(Pid::from_raw(before), Signal::SIGKILL).unwrap();
-    // This query is sent at once, and waits for the next process.
+    // This query is sent immediately and is queued until the next process starts.
     let actual = web.in_network(|| swarm_dns::resolve(SERVER, "web", 5 * QUERY_TIMEOUT)).unwrap();
     assert_eq!(actual.iter().map(ToString::to_string).collect::<BTreeSet<_>>(), expected);
     assert_ne!(cluster.process("m1", DNS_BINARY).unwrap(), before);
     cluster.shell("m1", "swarmctl leave --force").ok();
-    eventually("nobody answers any more", || match cluster.process("m1", DNS_BINARY) {
-        Ok(pid) => Err(format!("{pid} runs")),
+    eventually("the DNS server has exited", || match cluster.process("m1", DNS_BINARY) {
+        Ok(pid) => Err(format!("{pid} is still running")),
         Err(_) => Ok(()),
     });
 }

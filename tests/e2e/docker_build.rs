@@ -1,5 +1,4 @@
-//! Images that a node builds of Dockerfiles, with Docker's own command as it builds without BuildKit. [`buildkit`]: as it builds
-//! with that.
+//! Dockerfile builds with the Docker CLI and the classic builder. See [`buildkit`] for BuildKit builds.
 
 mod buildkit;
 mod entitlements;
@@ -10,12 +9,12 @@ use std::process::Command;
 use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
-/// Docker's command on m1, in a folder of its own.
+/// Docker CLI connected to m1, with its own working directory.
 struct Docker {
     cluster: Cluster,
     binary: PathBuf,
     dir: TempDir,
-    /// Whether it builds with BuildKit, as `DOCKER_BUILDKIT` says it.
+    /// Value of `DOCKER_BUILDKIT`.
     buildkit: &'static str,
 }
 
@@ -24,11 +23,11 @@ impl Docker {
         let binary = find_tool("docker")?;
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let dir = TempDir::new().expect("a folder");
+        let dir = TempDir::new().expect("failed to create temp directory");
         Some(Self { cluster, binary, dir, buildkit: "0" })
     }
 
-    /// Runs a line of the shell in which `docker` is the command.
+    /// Runs a shell command in which `docker` invokes the CLI.
     fn run(&self, line: &str) -> Outcome {
         let host = format!("unix://{}", self.cluster.docker_socket("m1").display());
         let line = format!("docker() {{ command \"$program\" \"$@\"; }}\n{line}");
@@ -38,16 +37,17 @@ impl Docker {
         Outcome::run(command.env("DOCKER_BUILDKIT", self.buildkit))
     }
 
-    /// Writes files, by their paths.
+    /// Writes `(path, contents)` pairs into the working directory.
     fn write(&self, files: &[(&str, &str)]) {
         for (path, text) in files {
             let path = self.dir.path().join(path);
-            std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).expect("writable");
-            std::fs::write(path, text).expect("writable");
+            std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))
+                .expect("failed to create directory");
+            std::fs::write(path, text).expect("failed to write file");
         }
     }
 
-    /// Builds `app` in this folder, and gives what people see.
+    /// Builds the `app` directory and returns the combined output.
     fn build(&self, flags: &str) -> String {
         self.run(&format!("docker build {flags} -t app app 2>&1")).ok()
     }
@@ -169,7 +169,7 @@ fn rejects_files_that_layers_cannot_contain() {
     let Some(docker) = Docker::start() else { return };
     for (command, reason) in [
         ("touch /.wh.bin", "/.wh.bin: no image can have a name that begins with .wh."),
-        // All of it is a hole.
+        // A fully sparse file.
         (
             "dd if=/dev/zero of=/hole bs=1M count=0 seek=5000000",
             "/hole: it has 5242880000000 bytes",
@@ -208,11 +208,11 @@ fn errors_report_line_and_leave_no_containers() {
 fn client_disconnect_cancels_build() {
     let Some(docker) = Docker::start() else { return };
     docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
-    // As a function, it would be a child of what is killed.
+    // Bypass the shell function; otherwise `kill` would only hit the CLI's parent subshell.
     let line = "\"$program\" build app > told 2>&1 & \
                 until grep -qx begun told; do sleep 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
-    eventually("the container is gone", || match docker.run("docker ps -aq").ok() {
+    eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),
         remaining => Err(remaining),
     });

@@ -1,4 +1,4 @@
-//! Docker's own tools, as others build them, on a cluster that they take for a swarm.
+//! Unmodified third-party Docker tools, run against a cluster as if it were a Docker swarm.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,17 +11,17 @@ use tempfile::TempDir;
 
 use crate::demo;
 
-/// The published port of Traefik.
+/// Traefik's published port.
 const TRAEFIK_PORT: u16 = 8089;
-/// Where Prometheus listens in the container whose network it uses.
+/// Port that Prometheus listens on, in the network namespace of a task.
 const PROMETHEUS_PORT: u16 = 9090;
 
-/// Where Docker's tools find the API of m1.
+/// Returns the `DOCKER_HOST` value for m1.
 fn docker_host(cluster: &Cluster) -> String {
     format!("unix://{}", cluster.docker_socket("m1").display())
 }
 
-/// Flags of a service that Traefik leads requests for `NAME.test` to.
+/// Returns service flags that configure Traefik to route `NAME.test` to the service.
 fn traefik_flags(name: &str) -> String {
     format!(
         "--network net --label traefik.enable=true \
@@ -51,7 +51,7 @@ fn traefik_routes_by_labels_and_tracks_changes() {
     let request = |name: &str| fetch(&address, TRAEFIK_PORT, &format!("{name}.test/"));
     let wait_for_backends = |tasks: usize, name: &str| {
         let mut backends = BTreeSet::new();
-        eventually(&format!("{tasks} tasks of {name} answer"), || {
+        eventually(&format!("{tasks} tasks of {name} respond"), || {
             backends.insert(request(name)?);
             if backends.len() == tasks { Ok(()) } else { Err(format!("{backends:?}")) }
         });
@@ -62,13 +62,13 @@ fn traefik_routes_by_labels_and_tracks_changes() {
     cluster.create_web("two", &traefik_flags("two"));
     wait_for_backends(1, "two");
     cluster.shell("m1", "swarmctl service rm one").ok();
-    eventually("nothing answers for a removed service", || match request("one") {
+    eventually("the removed service returns 404", || match request("one") {
         Err(response) if response.contains(" 404 ") => Ok(()),
         response => Err(format!("{response:?}")),
     });
 }
 
-/// The configuration of Prometheus: it looks for everything often.
+/// Returns a Prometheus configuration that discovers all roles at a short interval.
 fn prometheus_config(cluster: &Cluster) -> String {
     let host = docker_host(cluster);
     let job = |role| {
@@ -81,10 +81,11 @@ fn prometheus_config(cluster: &Cluster) -> String {
     format!("global: {{scrape_interval: 1s}}\nscrape_configs:\n{jobs}")
 }
 
-/// The role, name and health of everything that Prometheus has found.
+/// Returns the role, name and health of each discovered target.
 fn active_targets(response: &str) -> Vec<String> {
-    let response: Value = serde_json::from_str(response).expect("Prometheus answers in JSON");
-    let targets = response["data"]["activeTargets"].as_array().expect("a list of targets");
+    let response: Value = serde_json::from_str(response).expect("Prometheus should return JSON");
+    let targets =
+        response["data"]["activeTargets"].as_array().expect("activeTargets should be an array");
     let mut descriptions: Vec<String> = targets.iter().map(describe_target).collect();
     descriptions.sort();
     descriptions
@@ -95,7 +96,7 @@ fn describe_target(target: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let role = text(&labels["job"]);
     if role == "nodes" {
-        // Nothing listens there.
+        // Node targets have no listener, so their health is ignored.
         return format!("nodes {}", text(&labels["__meta_dockerswarm_node_hostname"]));
     }
     let name = text(&labels["__meta_dockerswarm_service_name"]);
@@ -114,17 +115,18 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
     );
     cluster.shell("m1", &create).ok();
     cluster.wait_running("m1", "web", 2);
-    let dir = TempDir::new().expect("a folder");
-    std::fs::write(dir.path().join("config.yml"), prometheus_config(&cluster)).expect("writable");
+    let dir = TempDir::new().expect("failed to create temp directory");
+    std::fs::write(dir.path().join("config.yml"), prometheus_config(&cluster))
+        .expect("failed to write config");
     let mut command = Command::new(prometheus);
     command.args(["--config.file=config.yml", "--storage.tsdb.path=data"]);
     command.arg(format!("--web.listen-address=127.0.0.1:{PROMETHEUS_PORT}"));
     command.current_dir(dir.path());
-    // It reaches tasks as a service of their network does.
+    // Run Prometheus in a task's network namespace so that it can reach the other tasks.
     let container = cluster.container("web", "m1");
     let _running = container.in_network(|| BackgroundProcess::start(&mut command));
     let expected = ["nodes m1", "services web up", "tasks web up", "tasks web up"];
-    eventually("Prometheus scrapes all that there is", || {
+    eventually("Prometheus scrapes all targets", || {
         let page = "localhost/api/v1/targets?state=active";
         let response = container.in_network(|| fetch("127.0.0.1", PROMETHEUS_PORT, page))?;
         let targets = active_targets(&response);
@@ -139,7 +141,7 @@ fn lazydocker_lists_task_container_and_shows_logs() {
     let greet = "echo good morning; sleep 1000";
     cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", greet]);
     cluster.wait_running("m1", "web", 1);
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("failed to create temp directory");
     let mut command = Command::new(lazydocker);
     command.env("HOME", home.path()).env_remove("XDG_CONFIG_HOME").env("TERM", "xterm");
     let mut terminal = Terminal::run(command.env("DOCKER_HOST", docker_host(&cluster)));
@@ -154,17 +156,17 @@ fn docker_cli_deploys_and_removes_demo_stack() {
     let Some(docker) = find_tool("docker") else { return };
     let cluster = Cluster::new(1, 0);
     demo::load_images(&cluster);
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("failed to create temp directory");
     let docker = |line: &str| {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(workspace().join("deploy/demo"));
         command.env("docker", &docker).env("DOCKER_CONFIG", home.path());
         Outcome::run(command.env("DOCKER_HOST", docker_host(&cluster)))
     };
-    // Older releases refuse a file without a version.
+    // Older CLI releases reject a file without a version.
     let deploy = "(echo 'version: \"3.9\"'; cat compose.yaml) | $docker stack deploy -c - demo";
     docker(deploy).ok();
-    eventually("all services run", || {
+    eventually("all services are running", || {
         let line = "$docker stack services --format '{{.Name}} {{.Replicas}}' demo";
         match docker(line).ok() {
             all if all == "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3" => Ok(()),
@@ -172,12 +174,12 @@ fn docker_cli_deploys_and_removes_demo_stack() {
         }
     });
     let address = cluster.address("m1");
-    let page = eventually("the page comes", || get(&address, 8080));
+    let page = eventually("the page is served", || get(&address, 8080));
     assert!(page.contains("visits: "), "{page}");
     let log = docker("$docker service logs demo_web").ok();
     assert!(log.contains("listens on port 8000"), "{log}");
     docker("$docker stack rm demo").ok();
-    eventually("nothing is left", || match cluster.shims() {
+    eventually("all containers are removed", || match cluster.shims() {
         shims if shims.is_empty() => Ok(()),
         shims => Err(format!("{shims:?}")),
     });

@@ -1,4 +1,4 @@
-//! What people know by heart of Docker's containers: its words, names, codes and events.
+//! Compatibility with well-known Docker container behavior: error messages, generated names, exit codes and events.
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually};
@@ -35,7 +35,11 @@ fn invalid_operations_fail_with_docker_error_messages() {
     for (command, code) in [("nothere", 126), ("/etc/passwd", 126), ("sh -c 'exit 3'", 3)] {
         assert_eq!(docker(&format!("exec runs {command}")).code, Some(code), "{command}");
     }
-    assert_eq!(docker("ps -aq").ok().lines().count(), 2, "nothing is left of the others");
+    assert_eq!(
+        docker("ps -aq").ok().lines().count(),
+        2,
+        "failed creations should not leave containers"
+    );
 }
 
 #[test]
@@ -52,12 +56,12 @@ fn containers_have_generated_names_defaults_and_health_logs() {
     assert_eq!(docker(&format!("inspect -f '{defaults}' {id}")).ok(), "67108864 true");
     let health = "{{.Status}} {{len .Log}} {{(index .Log 0).ExitCode}} {{(index .Log 0).Output}}";
     let health = format!("inspect -f '{{{{with .State.Health}}}}{health}{{{{end}}}}' {id}");
-    eventually("five checks are remembered", || match docker(&health) {
+    eventually("the health log has five entries", || match docker(&health) {
         outcome if outcome.stdout.starts_with("unhealthy 5 3 unwell") => Ok(()),
         other => Err(format!("{other:?}")),
     });
     let streak = docker(&format!("inspect -f '{{{{.State.Health.FailingStreak}}}}' {id}")).ok();
-    assert!(streak.parse::<u32>().expect("a number") >= 5, "{streak}");
+    assert!(streak.parse::<u32>().expect("failing streak should be a number") >= 5, "{streak}");
     let run = "run --rm -h web --domainname example.org busybox hostname -f";
     assert_eq!(docker(run).ok(), "web.example.org");
 }
@@ -101,10 +105,10 @@ fn emits_container_network_volume_and_image_events() {
         "image tag other:1 <no value>",
         "image untag sha256:",
     ];
-    eventually("all is told", || {
+    eventually("all events are emitted", || {
         let events = events();
         let missing = expected.iter().find(|event| !events.lines().any(|l| l.starts_with(**event)));
-        missing.map_or(Ok(()), |event| Err(format!("{event} is not in\n{events}")))
+        missing.map_or(Ok(()), |event| Err(format!("missing event {event} in:\n{events}")))
     });
     let events = events();
     let position = |line: &str| events.lines().position(|event| event.starts_with(line));

@@ -1,11 +1,12 @@
-//! docker-compose 1 as others build it, with typical projects, on a host in no cluster. The projects are in the folder beside.
+//! Unmodified docker-compose v1, run with typical projects on a host that is not part of a cluster. The projects are in
+//! the `docker_compose` directory.
 
 use std::path::PathBuf;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome, eventually, find_tool, get, workspace};
 
-/// A host with the busybox image, and docker-compose for it.
+/// A host with the busybox image and docker-compose connected to it.
 struct Host {
     cluster: Cluster,
     docker: DockerCli,
@@ -13,7 +14,7 @@ struct Host {
 }
 
 impl Host {
-    /// None if there is no docker-compose.
+    /// Returns `None` if docker-compose is not installed.
     fn new() -> Option<Self> {
         let python = find_tool("docker-compose/bin/python")?;
         find_tool("docker")?;
@@ -23,7 +24,7 @@ impl Host {
         Some(Self { cluster, docker, python })
     }
 
-    /// Runs `docker-compose LINE` for a project.
+    /// Runs `docker-compose MAX_LINE_BYTES` for a project.
     fn compose(&self, project: &str, line: &str) -> Outcome {
         let line = format!("{} -m compose {line}", self.python.display());
         let mut command = self.docker.shell_command(&line);
@@ -31,9 +32,9 @@ impl Host {
         Outcome::run(&mut command)
     }
 
-    /// Waits until port `port` of the host answers with this page.
+    /// Waits until `port` on the host serves `page`.
     fn wait_for_page(&self, port: u16, page: &str) {
-        eventually(&format!("{port} answers {page:?}"), || {
+        eventually(&format!("port {port} serves {page:?}"), || {
             match get(&self.cluster.address("m1"), port)? {
                 body if body == page => Ok(()),
                 other => Err(other),
@@ -41,7 +42,7 @@ impl Host {
         });
     }
 
-    /// Containers, volumes and networks that were made.
+    /// Lists all containers, volumes and custom networks.
     fn resources(&self) -> String {
         let all = "docker ps -aq; docker volume ls -q; docker network ls -qf type=custom";
         self.docker.shell(all).ok()
@@ -65,7 +66,7 @@ fn deploys_recreates_and_removes_web_and_database() {
     assert_eq!(compose("exec -T web sh -c 'exit 4'").code, Some(4));
     assert_eq!(compose("run --rm --no-deps -T web echo once").ok(), "once");
 
-    // What has changed is replaced, with its volumes.
+    // Only changed services are recreated, and they keep their volumes.
     assert!(compose("up -d").stderr.contains("shop_web_1 is up-to-date"));
     compose("up -d --force-recreate").ok();
     host.wait_for_page(8080, "first\n");
@@ -101,11 +102,11 @@ fn supports_network_modes_restarts_and_scaling() {
     let Some(host) = Host::new() else { return };
     let compose = |line: &str| host.compose("modes", line);
     compose("up -d --scale worker=3").ok();
-    eventually("each has said what it is to say", || {
+    eventually("every service has logged its expected lines", || {
         let logs = compose("logs --no-color").ok();
         let count = |line: &str| logs.lines().filter(|entry| entry.ends_with(line)).count();
         let counts = [count("| m1"), count("| lo"), count("| works")];
-        // One has failed and was started again, once.
+        // One service failed and was restarted once.
         if counts == [1, 2, 3] { Ok(()) } else { Err(logs) }
     });
     assert_eq!(compose("exec -T beside hostname").ok(), "m1");

@@ -1,4 +1,4 @@
-//! Images of a node, as Docker's own command makes, changes, sends and removes them.
+//! Image management with the Docker CLI: import, commit, push, pull and removal.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use serde_json::json;
 use support::{Cluster, Outcome, REGISTRY, Registry, busybox, find_tool};
 use tempfile::TempDir;
 
-/// Docker's command with a home of its own, on m1.
+/// Docker CLI connected to m1, with its own home directory.
 struct Docker<'a> {
     cluster: &'a Cluster,
     binary: PathBuf,
@@ -16,11 +16,11 @@ struct Docker<'a> {
 
 impl<'a> Docker<'a> {
     fn on(cluster: &'a Cluster) -> Option<Self> {
-        let home = TempDir::new().expect("a folder");
+        let home = TempDir::new().expect("failed to create temp directory");
         Some(Self { cluster, binary: find_tool("docker")?, home })
     }
 
-    /// Runs a line of the shell in which `docker` is the command.
+    /// Runs a shell command in which `docker` invokes the CLI.
     fn run(&self, line: &str) -> Outcome {
         let host = format!("unix://{}", self.cluster.docker_socket("m1").display());
         let line = format!("docker() {{ command \"$program\" \"$@\"; }}\n{line}");
@@ -34,7 +34,7 @@ impl<'a> Docker<'a> {
         output.lines().map(str::to_owned).collect()
     }
 
-    /// Makes `root.tar`, the archive of a root file system.
+    /// Creates `root.tar`, a root filesystem archive.
     fn create_rootfs(&self) {
         let archive = busybox();
         let unpack = format!(
@@ -59,7 +59,7 @@ fn image_lifecycle_from_import_to_removal() {
 
     docker.run("docker tag box:1 team/box:2 && docker save -o saved team/box:2 box:1").ok();
     let list = "docker images --format '{{.Repository}}:{{.Tag}}' team/box";
-    assert_eq!(docker.run(list).ok(), "team/box:2", "not its other names");
+    assert_eq!(docker.run(list).ok(), "team/box:2", "other tags of the image should not be listed");
     docker.run("docker rmi team/box:2 box:1").ok();
     assert_eq!(docker.images(), Vec::<String>::new());
     let loaded = docker.run("docker load < saved").ok();
@@ -115,24 +115,26 @@ fn invalid_image_operations_fail_without_leftovers() {
     assert_eq!(docker.images(), Vec::<String>::new());
 }
 
-/// What the file of logins has for a user with a password.
+/// Writes a `config.json` with credentials for `registry`.
 fn login(home: &Path, registry: &str) {
-    // "user:pass"
+    // Base64 of "user:pass".
     let config = json!({ "auths": { registry: { "auth": "dXNlcjpwYXNz" } } });
-    std::fs::write(home.join("config.json"), config.to_string()).expect("writable");
+    std::fs::write(home.join("config.json"), config.to_string())
+        .expect("failed to write config.json");
 }
 
 #[test]
 fn push_and_pull_preserve_digest() {
-    let certificates = TempDir::new().expect("a folder");
+    let certificates = TempDir::new().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 0, &flags);
     let Some(docker) = Docker::on(&cluster) else { return };
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
     let secured = registry.with_auth();
     let trusted = certificates.path().join(&secured.registry);
-    std::fs::create_dir_all(&trusted).expect("a folder");
-    std::fs::write(trusted.join("own.crt"), &secured.certificate_pem).expect("writable");
+    std::fs::create_dir_all(&trusted).expect("failed to create certificate directory");
+    std::fs::write(trusted.join("own.crt"), &secured.certificate_pem)
+        .expect("failed to write certificate");
     cluster.load_busybox("m1");
 
     let (public, private) =
@@ -144,7 +146,7 @@ fn push_and_pull_preserve_digest() {
     for image in [&public, &private] {
         let pushed = docker.run(&format!("docker push {image}")).ok();
         let (_, digest) = pushed.split_once("1: digest: ").expect(&pushed);
-        let digest = digest.split(' ').next().expect("a digest");
+        let digest = digest.split(' ').next().expect("output should contain a digest");
         docker.run(&format!("docker rmi {image}")).ok();
         let pulled = docker.run(&format!("docker pull {image}")).ok();
         assert!(pulled.contains(&format!("Digest: {digest}")), "{pushed}\n{pulled}");

@@ -1,5 +1,5 @@
-//! Compares answers of Docker's API with those of a real engine to the same requests about the same small swarm, which are in
-//! `tests/docker-engine`. `cargo run --example record_docker` records them again.
+//! Compares Docker API responses with recordings from a real Docker Engine in `tests/docker-engine`, captured for the
+//! same requests against the same small swarm. Run `cargo run --example record_docker` to update the recordings.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,7 +10,7 @@ const SCENARIO: &str = include_str!("../docker-engine/scenario.jsonl");
 const RECORDED: &str = include_str!("../docker-engine/recorded.jsonl");
 const DIFFERENCES: &str = include_str!("../docker-engine/differences.md");
 
-/// One recorded request with its answer.
+/// A recorded request and its response.
 #[derive(Debug, Deserialize)]
 struct Recorded {
     get: String,
@@ -18,7 +18,7 @@ struct Recorded {
     shape: Value,
 }
 
-/// A row of the table of known differences: the beginning of a request, and what differs in its answer.
+/// Returns the known differences as pairs of request prefix and difference.
 fn intended_differences() -> Vec<(&'static str, &'static str)> {
     let rows = DIFFERENCES.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.filter_map(|row| {
@@ -34,8 +34,9 @@ fn response_shapes_match_docker_engine() {
     let responses = scenario::run(&Docker::new(&cluster.docker_socket("m1")), SCENARIO);
     let (intended, mut mismatches) = (intended_differences(), Vec::new());
     for (line, (request, response)) in RECORDED.lines().zip(responses) {
-        let recorded: Recorded = serde_json::from_str(line).expect("a recorded answer");
-        assert_eq!(recorded.get, request, "the scenario has changed: record it anew");
+        let recorded: Recorded =
+            serde_json::from_str(line).expect("recorded response should be valid JSON");
+        assert_eq!(recorded.get, request, "the scenario has changed; record it again");
         let mut diffs = shape::differences(&recorded.shape, &shape::shape(&response.body));
         if response.status != recorded.status {
             diffs = vec![format!("status {} instead of {}", response.status, recorded.status)];

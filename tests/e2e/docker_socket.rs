@@ -1,4 +1,4 @@
-//! Docker's API on the sockets of a node, for clients on the host and for tasks that have mounted a socket.
+//! The Docker API on a node's Unix sockets, for host clients and for tasks that mount a socket.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -8,20 +8,20 @@ use std::time::Duration;
 use support::{Cluster, Container, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The flags of a task that mounts Docker's API.
+/// Service flags that mount the Docker socket.
 const MOUNT: &str = "--mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock";
 
-/// The answer to a request, with its headers.
+/// Sends a request and returns the raw response, including headers.
 fn send(mut client: UnixStream, line: &str) -> Result<String, String> {
     let request = format!("{line} HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n");
-    client.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+    client.set_read_timeout(Some(TIMEOUT)).expect("failed to set read timeout");
     client.write_all(request.as_bytes()).map_err(|error| error.to_string())?;
     let mut response = String::new();
     client.read_to_string(&mut response).map_err(|error| error.to_string())?;
     Ok(response)
 }
 
-/// The answer to a request by the socket that a task has mounted.
+/// Sends a request through the socket mounted in a task's container.
 fn send_from(container: &Container, line: &str) -> Result<String, String> {
     let path = format!("/proc/{}/root/var/run/docker.sock", container.pid);
     send(UnixStream::connect(path).map_err(|error| error.to_string())?, line)
@@ -36,20 +36,25 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
     let services = || send_from(&container, "GET /services");
     assert!(services().unwrap().contains("\"Name\":\"proxy\""));
     cluster.lab().kill("m1").expect("kill");
-    // The request waits for the next daemon, which answers it.
+    // The connection is queued until the next daemon accepts it.
     let path = format!("/proc/{}/root/var/run/docker.sock", container.pid);
-    let queued = UnixStream::connect(path).expect("the socket is there without a daemon");
+    let queued = UnixStream::connect(path)
+        .expect("socket should accept connections while the daemon is down");
     cluster.lab().start("m1").expect("start");
     let response = send(queued, "GET /_ping").unwrap();
     assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("OK"), "{response}");
     cluster.lab().wait_ready("m1", TIMEOUT).expect("ready");
     cluster.lab().stop("m1").expect("stop");
     cluster.lab().start("m1").expect("start");
-    eventually("the cluster answers", || match services()? {
+    eventually("the API lists the service", || match services()? {
         response if response.contains("\"Name\":\"proxy\"") => Ok(()),
         response => Err(response),
     });
-    assert_eq!(cluster.container("proxy", "m1").pid, container.pid, "it is the same container");
+    assert_eq!(
+        cluster.container("proxy", "m1").pid,
+        container.pid,
+        "the container should not have restarted"
+    );
 }
 
 #[test]
@@ -75,7 +80,7 @@ fn socket_access_follows_service_and_cluster_settings() {
     assert!(send_from(&container, "DELETE /services/none").unwrap().starts_with("HTTP/1.1 200 "));
 }
 
-/// Asks as a process that belongs to the container, wherever that has found the socket.
+/// Script that sends a request from inside a container's cgroup, using the host's socket path.
 const REQUEST_AS_CONTAINER: &str = r#"
 group=$(sed -n 's/^[0-9]*:pids://p; s/^0::\(..\)/\1/p' "/proc/$1/cgroup" | head -n 1)
 for root in /sys/fs/cgroup/pids /sys/fs/cgroup; do
@@ -107,9 +112,13 @@ fn container_access_level_applies_to_any_socket_path() {
             assert!(has_status, "{access}: {line}: {response}");
         }
     }
-    // Its environment may have secrets, and clients that may only look see its processes.
+    // Read-only clients can list processes, so environment variables, which may contain secrets, must be omitted.
     let containers = send_as("full", "GET /containers/json");
-    let id = containers.split("\"Id\":\"").nth(1).and_then(|rest| rest.get(..64)).expect("an id");
+    let id = containers
+        .split("\"Id\":\"")
+        .nth(1)
+        .and_then(|rest| rest.get(..64))
+        .expect("response should contain an ID");
     let processes = send_as("read-only", &format!("GET /containers/{id}/top?ps_args=auxe"));
     assert!(processes.contains("sleep") && !processes.contains("hidden"), "{processes}");
 }
@@ -119,16 +128,16 @@ fn shutdown_closes_event_streams_and_removes_socket() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");
     let connect = || UnixStream::connect(&socket).map_err(|error| error.to_string());
-    let mut stream = eventually("Docker's API is served", connect);
-    stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n").expect("ask");
+    let mut stream = eventually("the Docker API is available", connect);
+    stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n").expect("failed to send request");
     let mut head = [0; 15];
-    stream.read_exact(&mut head).expect("an answer before any event");
+    stream.read_exact(&mut head).expect("headers should arrive before the first event");
     assert_eq!(&head, b"HTTP/1.1 200 OK");
     cluster.lab().stop("m1").expect("stop");
     let mut rest = String::new();
-    stream.read_to_string(&mut rest).expect("the stream comes to its end");
+    stream.read_to_string(&mut rest).expect("stream should terminate");
     assert!(rest.ends_with("0\r\n\r\n"), "{rest}");
-    // Without a cluster there are no tasks that could have mounted it.
+    // Outside a cluster, no task can have mounted the socket, so it is removed.
     assert!(!socket.exists());
     assert!(cluster.process("m1", "swarmd-sockets").is_err());
 }
@@ -145,7 +154,7 @@ fn follower_reads_own_writes_and_emits_events() {
         cluster.ctl(follower, &create).ok();
         assert!(request("GET /services").contains(&format!("\"Name\":\"s{n}\"")));
     }
-    eventually("its events tell of the services", || {
+    eventually("the follower emits service events", || {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
         match request(&format!("GET /events?since=1&until={}", now.as_secs())) {
             response if response.contains("\"name\":\"s4\"") => Ok(()),
@@ -159,7 +168,7 @@ fn rejects_invalid_requests_and_serves_half_closed_connections() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");
     let connect = || {
-        eventually("Docker's API is served", || {
+        eventually("the Docker API is available", || {
             UnixStream::connect(&socket).map_err(|error| error.to_string())
         })
     };
@@ -184,10 +193,10 @@ fn rejects_invalid_requests_and_serves_half_closed_connections() {
         assert!(response.contains(reason), "{path}: {response}");
     }
     let mut client = connect();
-    client.write_all(b"GET /info HTTP/1.0\r\n\r\n").expect("ask");
-    client.shutdown(Shutdown::Write).expect("say no more");
+    client.write_all(b"GET /info HTTP/1.0\r\n\r\n").expect("failed to send request");
+    client.shutdown(Shutdown::Write).expect("failed to half-close connection");
     let mut response = String::new();
-    client.read_to_string(&mut response).expect("an answer");
+    client.read_to_string(&mut response).expect("failed to read response");
     assert!(response.contains("\"ServerVersion\""), "{response}");
 }
 
@@ -196,21 +205,23 @@ fn host_root_bypasses_connection_limits() {
     let cluster = Cluster::unjoined(1);
     let socket = cluster.docker_socket("m1");
     let connect = || UnixStream::connect(&socket).map_err(|error| error.to_string());
-    eventually("Docker's API is served", connect);
-    // More than one peer may have, and more than the reserve beside them.
+    eventually("the Docker API is available", connect);
+    // Exceed both the per-peer limit and the reserve.
     let listeners: Vec<UnixStream> = (0..1100)
         .map(|_| {
-            let mut stream = connect().expect("it listens");
-            stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
-            stream.write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n").expect("ask");
+            let mut stream = connect().expect("failed to connect");
+            stream.set_read_timeout(Some(TIMEOUT)).expect("failed to set read timeout");
+            stream
+                .write_all(b"GET /events HTTP/1.1\r\nHost: d\r\n\r\n")
+                .expect("failed to send request");
             let mut head = [0; 15];
-            stream.read_exact(&mut head).expect("an answer before any event");
+            stream.read_exact(&mut head).expect("headers should arrive before the first event");
             assert_eq!(&head, b"HTTP/1.1 200 OK");
             stream
         })
         .collect();
     for _ in 0..3 {
-        assert!(send(connect().expect("it listens"), "GET /_ping").unwrap().ends_with("OK"));
+        assert!(send(connect().expect("failed to connect"), "GET /_ping").unwrap().ends_with("OK"));
     }
     drop(listeners);
 }

@@ -1,4 +1,4 @@
-//! A swarm from its beginning to its end with the `docker` command.
+//! Swarm lifecycle driven by the Docker CLI.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
-/// Hosts that are driven by `docker`.
+/// Hosts controlled through the Docker CLI.
 struct Hosts {
     cluster: Cluster,
     docker: PathBuf,
@@ -23,27 +23,30 @@ impl Hosts {
         command
     }
 
-    /// Runs `docker LINE` on a host.
+    /// Runs `docker MAX_LINE_BYTES` on a host.
     fn docker(&self, host: &str, line: &str) -> Outcome {
         Outcome::run(&mut self.command(host, line))
     }
 
-    /// Answers the question of `docker swarm unlock`.
+    /// Runs `docker swarm unlock` and enters `key` at the prompt.
     fn unlock(&self, host: &str, key: &str) -> Outcome {
         let mut command = self.command(host, "swarm unlock");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("it starts");
+        let mut child = command.spawn().expect("failed to start docker");
         let mut input = child.stdin.take().expect("piped");
-        writeln!(input, "{key}").expect("it reads the key");
+        writeln!(input, "{key}").expect("failed to write key");
         drop(input);
-        Outcome::from_output("swarm unlock".into(), child.wait_with_output().expect("it ends"))
+        Outcome::from_output(
+            "swarm unlock".into(),
+            child.wait_with_output().expect("failed to wait for docker"),
+        )
     }
 }
 
 #[test]
 fn docker_cli_manages_swarm_lifecycle() {
     let Some(docker) = find_tool("docker") else { return };
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("failed to create temp directory");
     let hosts = Hosts { cluster: Cluster::unjoined(2), docker, home };
     let address = hosts.cluster.address("m1");
     let output = hosts.docker("m1", &format!("swarm init --advertise-addr {address}")).ok();

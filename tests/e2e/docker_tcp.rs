@@ -1,4 +1,4 @@
-//! Docker's API over TCP, as the `docker` command uses it with the files of a client.
+//! The Docker API over TCP, accessed by the Docker CLI with client certificates.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 
-/// Clients of a cluster, each with a folder for its files.
+/// A cluster and its API clients, each with a directory of TLS files.
 struct Clients {
     cluster: Cluster,
     docker: PathBuf,
@@ -20,11 +20,15 @@ struct Clients {
 }
 
 impl Clients {
-    /// None if there is no `docker` command.
+    /// Returns `None` if `docker` is not installed.
     fn new(managers: u8, workers: u8) -> Option<Self> {
         let docker = find_tool("docker")?;
         let cluster = Cluster::with_flags(managers, workers, FLAGS);
-        Some(Self { cluster, docker, dir: TempDir::new().expect("a folder") })
+        Some(Self {
+            cluster,
+            docker,
+            dir: TempDir::new().expect("failed to create temp directory"),
+        })
     }
 
     fn create(&self, name: &str, flags: &str) {
@@ -33,17 +37,17 @@ impl Clients {
         Outcome::run(command.current_dir(self.dir.path())).ok();
     }
 
-    /// Writes the files of a client that no manager has made. It knows the nodes by the root of the client `like`.
+    /// Writes TLS files for a client that was not issued by a manager. The CA certificate is copied from the client `template`.
     fn forge(&self, name: &str, template: &str, certificate: &str, key: &str) {
         let client_dir = self.dir.path().join(name);
-        std::fs::create_dir(&client_dir).expect("a new folder");
+        std::fs::create_dir(&client_dir).expect("failed to create client directory");
         let root = self.dir.path().join(template).join("ca.pem");
-        std::fs::copy(root, client_dir.join("ca.pem")).expect("its root");
-        std::fs::write(client_dir.join("cert.pem"), certificate).expect("writable");
-        std::fs::write(client_dir.join("key.pem"), key).expect("writable");
+        std::fs::copy(root, client_dir.join("ca.pem")).expect("failed to copy ca.pem");
+        std::fs::write(client_dir.join("cert.pem"), certificate).expect("failed to write cert.pem");
+        std::fs::write(client_dir.join("key.pem"), key).expect("failed to write key.pem");
     }
 
-    /// `docker LINE` on `node`, as this client.
+    /// Builds `docker MAX_LINE_BYTES` for `node`, authenticated as the client `name`.
     fn command(&self, node: &str, name: &str, line: &str) -> Command {
         let mut command = Command::new(&self.docker);
         command
@@ -59,7 +63,7 @@ impl Clients {
         Outcome::run(&mut self.command(node, name, line))
     }
 
-    /// Waits until the client gets an answer: a node needs a moment for its certificate.
+    /// Waits until a request succeeds. A node needs some time to obtain its server certificate.
     fn wait_served(&self, node: &str, name: &str) {
         eventually(&format!("{node} serves {name}"), || {
             let outcome = self.docker(node, name, "ps");
@@ -68,7 +72,7 @@ impl Clients {
     }
 
     fn wait_rejected(&self, node: &str, name: &str, reason: &str) {
-        eventually(&format!("{node} refuses {name}"), || {
+        eventually(&format!("{node} rejects {name}"), || {
             let outcome = self.docker(node, name, "ps");
             let is_rejected = outcome.code != Some(0) && outcome.stderr.contains(reason);
             if is_rejected { Ok(()) } else { Err(format!("{outcome:?}")) }
@@ -76,7 +80,7 @@ impl Clients {
     }
 }
 
-/// A command that is killed if the test fails.
+/// Child process that is killed on drop, including when the test fails.
 struct KillOnDrop(Child);
 
 impl Drop for KillOnDrop {
@@ -100,15 +104,16 @@ fn tcp_api_serves_client_until_it_is_removed() {
     let outcome = clients.docker("m1", "viewer", "service rm web");
     assert!(outcome.stderr.contains("read-only"), "{outcome:?}");
 
-    // A connection that is open ends with its client.
+    // Removing a client closes its open connections.
     let mut listen = clients.command("m1", "admin", "events --since 1h");
-    let mut events = KillOnDrop(listen.stdout(Stdio::piped()).spawn().expect("it starts"));
+    let mut events =
+        KillOnDrop(listen.stdout(Stdio::piped()).spawn().expect("failed to start docker events"));
     let mut first = String::new();
     let output = events.0.stdout.take().expect("piped");
-    BufReader::new(output).read_line(&mut first).expect("an event");
+    BufReader::new(output).read_line(&mut first).expect("failed to read event");
     assert!(!first.is_empty());
     clients.cluster.ctl("m1", &["client", "rm", "admin"]).ok();
-    eventually("its events end", || match events.0.try_wait() {
+    eventually("the event stream closes", || match events.0.try_wait() {
         Ok(Some(_)) => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -127,14 +132,16 @@ fn rejects_unauthorized_certificates_with_reason() {
     clients.wait_rejected("m1", "late", "expired certificate");
 
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
-    let foreign_ca = Root::generate("c1", now).expect("a root");
-    let (key, csr) = new_csr().expect("a key");
+    let foreign_ca = Root::generate("c1", now).expect("failed to generate root CA");
+    let (key, csr) = new_csr().expect("failed to generate CSR");
     let forged = foreign_ca.issue_client_cert(&csr, "admin", ClientRole::Admin, "c1", hour, now);
-    clients.forge("stranger", "viewer", &forged.expect("a certificate"), &key);
+    clients.forge("stranger", "viewer", &forged.expect("failed to issue certificate"), &key);
     clients.wait_rejected("m1", "stranger", "unknown certificate authority");
 
     let dir = clients.cluster.state_dir("m1").join("cluster/certificates");
-    let node = Identity::load(&dir).expect("readable").expect("there is one");
+    let node = Identity::load(&dir)
+        .expect("failed to load identity")
+        .expect("node should have an identity");
     clients.forge("node", "viewer", &node.certificate_pem, &node.key_pem);
     clients.wait_rejected("m1", "node", "access denied");
 

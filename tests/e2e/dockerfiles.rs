@@ -1,8 +1,9 @@
-//! Dockerfiles as people write them, and whether their images are what Docker makes of them.
+//! Builds realistic Dockerfiles and compares the images with Docker's.
 //!
-//! `dockerfiles/NAME.txt` lists what Docker 20.10 has made of `dockerfiles/NAME.Dockerfile` with BuildKit. If the variable
-//! `DOCKERFILES_BY` has the address of a Docker, that one builds, and the lists are written anew. What Docker 20.10 does not know
-//! yet is listed by hand.
+//! `dockerfiles/NAME.txt` is a listing of the image that Docker 20.10 with BuildKit built from
+//! `dockerfiles/NAME.Dockerfile`. If `DOCKERFILES_BY` is set to the address of a Docker daemon, that daemon runs the
+//! builds and the listings are regenerated. Listings for features that Docker 20.10 does not support are written
+//! manually.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,19 +17,19 @@ use tar::{Archive, Entry, EntryType};
 use tempfile::TempDir;
 
 const REFERENCE_HOST_VAR: &str = "DOCKERFILES_BY";
-/// Builds at the same time.
+/// Number of concurrent builds.
 const MAX_CONCURRENCY: usize = 4;
-/// The folder that is built.
+/// Default build context directory.
 const DEFAULT_CONTEXT: &str = "project";
-/// Begins a Dockerfile that is for another one.
+/// First-line directive that selects a different context directory.
 const CONTEXT_DIRECTIVE: &str = "# context: ";
-/// Begins a Dockerfile whose list was written by hand, and says why.
+/// First-line directive that marks a manually written listing and states the reason.
 const MANUAL_DIRECTIVE: &str = "# stated: ";
-/// Files that were copied are from before this time, and others are new.
+/// Unix timestamp that separates copied files (older) from files created during the build.
 const COPIED_BEFORE: u64 = 1_600_000_000;
-/// Most bytes of a text that the lists repeat.
+/// Maximum size, in bytes, of a file that is included verbatim in a listing.
 const MAX_INLINE_SIZE: u64 = 300;
-/// What containers have, and not their images.
+/// Paths that the runtime adds to containers and that are not part of the image.
 const RUNTIME_PATHS: [&str; 8] = [
     "/.dockerenv",
     "/dev",
@@ -40,7 +41,7 @@ const RUNTIME_PATHS: [&str; 8] = [
     "/sys",
 ];
 
-/// Docker's command, and the engine that it asks.
+/// Docker CLI and the engine it connects to.
 struct Docker {
     binary: PathBuf,
     host: String,
@@ -58,16 +59,20 @@ impl Docker {
         Outcome::run(&mut self.command(args)).ok()
     }
 
-    /// Builds an image and lists it. A second build must find everything in the cache.
+    /// Builds an image and returns its listing. A second build must be fully cached.
     fn list(&self, dockerfile: &Path, context: &Path, base_files: &BTreeSet<String>) -> String {
-        let text = fs::read_to_string(dockerfile).expect("a Dockerfile");
+        let text = fs::read_to_string(dockerfile).expect("failed to read Dockerfile");
         let dir = text.lines().next().and_then(|line| line.strip_prefix(CONTEXT_DIRECTIVE));
         let context = context.join(dir.unwrap_or(DEFAULT_CONTEXT)).display().to_string();
-        let name = dockerfile.file_stem().expect("a name").to_string_lossy().to_lowercase();
+        let name = dockerfile
+            .file_stem()
+            .expect("Dockerfile should have a file name")
+            .to_string_lossy()
+            .to_lowercase();
         let file = dockerfile.display().to_string();
         let build = || self.run(&["build", "-q", "-t", &name, "-f", &file, &context]);
         let id = build();
-        assert_eq!(build(), id, "{name} was built twice");
+        assert_eq!(build(), id, "second build of {name} was not cached");
         let mut list = self.configuration(&name);
         for line in self.files(&name).difference(base_files) {
             list += line;
@@ -106,21 +111,27 @@ impl Docker {
         list
     }
 
-    /// What each file of an image is.
+    /// Returns a description of each file in an image.
     fn files(&self, image: &str) -> BTreeSet<String> {
         let container = self.run(&["create", image, "none"]);
-        let output = self.command(&["export", &container]).output().expect("docker starts");
+        let output =
+            self.command(&["export", &container]).output().expect("failed to run docker export");
         self.run(&["rm", "-v", &container]);
         let mut archive = Archive::new(output.stdout.as_slice());
         let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
-        for entry in archive.entries().expect("an archive") {
-            let mut entry = entry.expect("an entry");
-            // Docker ends the names of folders with a slash.
-            let path: PathBuf =
-                Path::new("/").join(entry.path().expect("a path")).components().collect();
+        for entry in archive.entries().expect("failed to read archive") {
+            let mut entry = entry.expect("failed to read archive entry");
+            // Strip the trailing slash that Docker appends to directory names.
+            let path: PathBuf = Path::new("/")
+                .join(entry.path().expect("invalid entry path"))
+                .components()
+                .collect();
             let description = match entry.header().entry_type() {
                 EntryType::Link => {
-                    let target = entry.link_name().expect("a path").expect("a target");
+                    let target = entry
+                        .link_name()
+                        .expect("invalid link name")
+                        .expect("link should have a target");
                     files[&Path::new("/").join(target)].clone()
                 }
                 _ => describe_entry(&mut entry),
@@ -137,27 +148,33 @@ impl Docker {
 
 fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
     let header = entry.header().clone();
-    let (mode, uid) = (header.mode().expect("a mode") & 0o7777, header.uid().expect("an owner"));
-    let owner = format!("{uid}:{}", header.gid().expect("a group"));
+    let (mode, uid) =
+        (header.mode().expect("invalid mode") & 0o7777, header.uid().expect("invalid UID"));
+    let owner = format!("{uid}:{}", header.gid().expect("invalid GID"));
     let contents = match header.entry_type() {
         EntryType::Directory => return format!("folder {mode:o} {owner}"),
         EntryType::Symlink => {
-            let target = entry.link_name().expect("a path").expect("a target").into_owned();
+            let target = entry
+                .link_name()
+                .expect("invalid link name")
+                .expect("link should have a target")
+                .into_owned();
             return format!("-> {} {owner}", target.display());
         }
         EntryType::Regular if entry.size() <= MAX_INLINE_SIZE => {
             let mut bytes = Vec::new();
-            std::io::Read::read_to_end(entry, &mut bytes).expect("a file");
+            std::io::Read::read_to_end(entry, &mut bytes).expect("failed to read entry");
             String::from_utf8(bytes).map_or("binary".into(), |text| format!("{text:?}"))
         }
         EntryType::Regular => format!("{} bytes", entry.size()),
         other => format!("{other:?}"),
     };
-    let extensions = entry.pax_extensions().expect("attributes").into_iter().flatten().flatten();
+    let extensions =
+        entry.pax_extensions().expect("invalid PAX extensions").into_iter().flatten().flatten();
     let has =
         |name: &str| extensions.filter_map(|item| item.key().ok()).any(|item| item.ends_with(name));
     let caps = if has("security.capability") { " with capabilities" } else { "" };
-    let time = if header.mtime().expect("a time") < COPIED_BEFORE { " copied" } else { "" };
+    let time = if header.mtime().expect("invalid mtime") < COPIED_BEFORE { " copied" } else { "" };
     format!("{mode:o} {owner}{caps}{time} {contents}")
 }
 
@@ -165,7 +182,7 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
 fn built_images_match_docker() {
     let Some(binary) = find_tool("docker") else { return };
     let dir = workspace().join("tests/e2e/dockerfiles");
-    let context = TempDir::new().expect("a folder");
+    let context = TempDir::new().expect("failed to create temp directory");
     let mut fill = Command::new("sh");
     Outcome::run(fill.arg(dir.join("context.sh")).current_dir(context.path())).ok();
     let (reference, mut cluster) = (std::env::var(REFERENCE_HOST_VAR).ok(), None);
@@ -177,8 +194,9 @@ fn built_images_match_docker() {
     let docker = Docker { binary, host, buildkit: if reference.is_some() { "1" } else { "0" } };
     let base_files = docker.files("busybox");
     let entries = fs::read_dir(&dir).expect("Dockerfiles").flatten().map(|entry| entry.path());
-    let is_manual =
-        |path: &Path| fs::read_to_string(path).expect("a Dockerfile").starts_with(MANUAL_DIRECTIVE);
+    let is_manual = |path: &Path| {
+        fs::read_to_string(path).expect("failed to read Dockerfile").starts_with(MANUAL_DIRECTIVE)
+    };
     let is_built = |path: &PathBuf| {
         path.extension().is_some_and(|ext| ext == "Dockerfile")
             && !(reference.is_some() && is_manual(path))
@@ -190,9 +208,9 @@ fn built_images_match_docker() {
             let list = docker.list(file, context.path(), &base_files);
             let expected = file.with_extension("txt");
             if reference.is_some() {
-                fs::write(&expected, list).expect("writable");
+                fs::write(&expected, list).expect("failed to write listing");
             } else {
-                let expected = fs::read_to_string(&expected).expect("a list");
+                let expected = fs::read_to_string(&expected).expect("failed to read listing");
                 diffs.lock().extend(difference(file, &expected, &list));
             }
         }
@@ -206,7 +224,7 @@ fn built_images_match_docker() {
     assert!(diffs.is_empty(), "{}", diffs.join("\n"));
 }
 
-/// Lines that only one of two lists has.
+/// Returns the lines that occur in only one of two listings, or `None` if they match.
 fn difference(file: &Path, expected: &str, actual: &str) -> Option<String> {
     let (expected, actual): (BTreeSet<&str>, BTreeSet<&str>) =
         (expected.lines().collect(), actual.lines().collect());

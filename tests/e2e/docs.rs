@@ -1,6 +1,6 @@
-//! The commands in the README and in the guide work: every line that begins with `$ ` is run.
+//! Runs every line that starts with `$ ` in the README and the guide.
 //!
-//! Each page has a cluster of its own. The commands of the first page make it.
+//! Each page gets its own cluster. The first page creates the cluster with its own commands.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,56 +12,60 @@ use tempfile::TempDir;
 use crate::demo;
 
 const FIRST_PAGE: &str = "docs/guide/first-cluster.md";
-/// Marks a file in the guide: its name is in the first line of a yaml block.
+/// Prefix of the first line of a YAML block in the guide. The rest of the line is the file name.
 const FILE_NAME_PREFIX: &str = "# ";
 
 fn read(page: &str) -> String {
-    std::fs::read_to_string(workspace().join(page)).expect("the page")
+    std::fs::read_to_string(workspace().join(page)).expect("failed to read page")
 }
 
-/// The code blocks in a language, such as `console`.
+/// Returns the code blocks with the given language, such as `console`.
 fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     let sections = text.split(&fence).skip(1);
-    sections.map(|rest| rest.split("\n```").next().expect("the block's text")).collect()
+    sections
+        .map(|rest| rest.split("\n```").next().expect("code block should have content"))
+        .collect()
 }
 
-/// The commands in `console` blocks, which begin with `$ `.
+/// Returns the commands in `console` blocks: the lines that start with `$ `.
 fn commands(text: &str) -> Vec<&str> {
     let lines = blocks(text, "console").into_iter().flat_map(str::lines);
     lines.filter_map(|line| line.strip_prefix("$ ")).collect()
 }
 
-/// Joins commands to one script, as they may depend on each other. It prints each command, and ends when one fails.
+/// Writes the commands to a single script, because they may depend on each other. The script prints each command and
+/// exits on the first failure.
 fn script(dir: &Path, commands: &[&str]) -> PathBuf {
     let mut text = "set -o pipefail\nexec 2>&1\n".to_owned();
     for command in commands {
         text += &format!("echo; cat <<'EOF'\n$ {command}\nEOF\n{command} || exit\n");
     }
     let path = dir.join("page.sh");
-    std::fs::write(&path, text).expect("a script");
+    std::fs::write(&path, text).expect("failed to write script");
     path
 }
 
-/// Runs the commands of a page in a cluster, in a folder with only the files of the page. Returns their output.
+/// Runs a page's commands against a cluster, in a directory that contains only the page's files. Returns the output.
 fn run(page: &str, cluster: &Cluster) -> String {
     let text = read(page);
     let commands = commands(&text);
     assert!(!commands.is_empty(), "{page}");
-    let dir = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder");
+    let dir =
+        TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("failed to create temp directory");
     for file in blocks(&text, "yaml") {
         let first = file.lines().next().and_then(|line| line.strip_prefix(FILE_NAME_PREFIX));
-        let name = first.unwrap_or_else(|| panic!("{page}: the file has no name: {file}"));
-        std::fs::write(dir.path().join(name), file).expect("a file");
+        let name = first.unwrap_or_else(|| panic!("{page}: YAML block has no file name: {file}"));
+        std::fs::write(dir.path().join(name), file).expect("failed to write file");
     }
     let line = format!("exec bash {}", script(dir.path(), &commands).display());
     let mut shell = cluster.shell_command("m1", &line);
-    // The user's own contexts stay as they are.
+    // Do not modify the user's real contexts.
     shell.current_dir(dir.path()).env("SWARM_CONFIG", dir.path().join("config"));
     Outcome::run(&mut shell).ok()
 }
 
-/// Removes the lab of the first page if that has failed.
+/// Removes the first page's lab on drop, in case the test failed.
 struct LabGuard {
     root: TempDir,
 }
@@ -83,12 +87,15 @@ impl Drop for LabGuard {
 fn first_cluster_guide_creates_and_removes_lab() {
     let text = read(FIRST_PAGE);
     let commands = commands(&text);
-    assert_eq!(commands.last(), Some(&"swarmctl lab down"), "it takes down what it made");
-    let guard =
-        LabGuard { root: TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder") };
-    let scripts = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder");
+    assert_eq!(commands.last(), Some(&"swarmctl lab down"), "the page should remove its lab");
+    let guard = LabGuard {
+        root: TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
+            .expect("failed to create temp directory"),
+    };
+    let scripts =
+        TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("failed to create temp directory");
     let swarmctl = binary("swarmctl");
-    let bin_dir = swarmctl.parent().expect("binaries are in a folder").display();
+    let bin_dir = swarmctl.parent().expect("binary should have a parent directory").display();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut shell = Command::new("bash");
     shell
@@ -101,7 +108,7 @@ fn first_cluster_guide_creates_and_removes_lab() {
     for expected in ["m3         Ready", "picky.1", "hello scaled to 5", "verify: Service"] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
-    assert!(Labs::with_root(guard.root.path()).open(LAB_NAME).is_err(), "nothing is left");
+    assert!(Labs::with_root(guard.root.path()).open(LAB_NAME).is_err(), "lab should be removed");
 }
 
 #[test]
@@ -169,7 +176,10 @@ fn troubleshooting_guide_commands_succeed() {
 #[test]
 fn every_page_with_commands_has_test() {
     let source = include_str!("docs.rs");
-    for entry in std::fs::read_dir(workspace().join("docs/guide")).expect("the guide").flatten() {
+    for entry in std::fs::read_dir(workspace().join("docs/guide"))
+        .expect("failed to list guide directory")
+        .flatten()
+    {
         let page = format!("docs/guide/{}", entry.file_name().display());
         let has_no_commands = commands(&read(&page)).is_empty();
         assert!(has_no_commands || source.contains(&format!("\"{page}\"")), "no test runs {page}");

@@ -1,4 +1,4 @@
-//! `swarmctl doctor` reports nothing when all is well, and names each fault.
+//! `swarmctl doctor` reports no problems on a healthy cluster and identifies each fault.
 
 use serde_json::Value;
 use support::{Cluster, eventually};
@@ -9,9 +9,9 @@ fn diagnosis(cluster: &Cluster, node: &str) -> (Option<i32>, Value) {
     (outcome.code, report.unwrap_or_else(|error| panic!("{error}: {outcome:?}")))
 }
 
-/// Waits until the doctor on `node` prints a line with all of these words.
+/// Waits until `doctor` on `node` fails with output that contains every string in `expected`.
 fn wait_for_problem(cluster: &Cluster, node: &str, expected: &[&str]) {
-    eventually(&format!("the doctor says {expected:?}"), || {
+    eventually(&format!("doctor reports {expected:?}"), || {
         let outcome = cluster.ctl(node, &["doctor"]);
         let reported = expected.iter().all(|text| outcome.stdout.contains(text));
         match outcome.code {
@@ -27,7 +27,7 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_web("web", "--network net --publish 8097:80 --replicas 2");
     cluster.wait_running("m1", "web", 2);
-    eventually("all is well", || match diagnosis(&cluster, "m1") {
+    eventually("the cluster is healthy", || match diagnosis(&cluster, "m1") {
         (Some(0), report) if report["Healthy"] == true => Ok(()),
         other => Err(format!("{other:#?}")),
     });
@@ -37,11 +37,11 @@ fn doctor_probes_from_every_node_and_reports_faults() {
         assert!(node["Tried"]["addresses"].as_u64() >= Some(3), "{node}");
         assert_eq!(node["Tried"]["published ports"], 2, "{node}");
     }
-    // A worker says that it cannot check everything.
+    // A worker reports that it cannot run every check.
     let worker = cluster.ctl("w1", &["doctor"]);
     assert_eq!(worker.code, Some(0), "{worker:?}");
     assert!(worker.stdout.contains("not checked: whether services have all"), "{worker:?}");
-    // No program listens on the port.
+    // No process listens on the target port.
     cluster.create_idle("deaf", "--publish 8098:80 --network net");
     cluster.wait_running("m1", "deaf", 1);
     wait_for_problem(&cluster, "m1", &["published port", ":8098 of", "service deaf", "port 80"]);
@@ -57,7 +57,7 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     wait_for_problem(&cluster, "m1", &["node w1: ", "not checked: anything on node w1"]);
     wait_for_problem(&cluster, "w1", &["managers: none of them answers this node"]);
     cluster.lab().heal("w1").unwrap();
-    eventually("all is well again", || match diagnosis(&cluster, "m1") {
+    eventually("the cluster is healthy again", || match diagnosis(&cluster, "m1") {
         (Some(0), _) => Ok(()),
         other => Err(format!("{other:#?}")),
     });

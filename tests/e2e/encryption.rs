@@ -1,4 +1,4 @@
-//! Encrypted networks: their packets can never be read on the wire, and none are lost by encryption.
+//! Encrypted networks: payloads never appear in plaintext on the wire, and encryption causes no data loss.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,20 +10,20 @@ use nix::unistd::Pid;
 use support::{Cluster, Container, Relay, eventually};
 use swarm_overlay_net::kernel::capture::{Capture, CaptureStats};
 
-/// A text that is sent in the networks and must not be found on the wire.
-const MARKER: &[u8; 32] = b"what-nobody-but-the-two-may-read";
+/// Marker that is sent over the networks and must not appear on the wire.
+const MARKER: &[u8; 32] = b"plaintext-marker-0123456789abcde";
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
-/// The process for a node's encrypted networks.
+/// Name of the process that handles a node's encrypted networks.
 const WIREGUARD_PROCESS: &str = "swarmd-wireguard";
-/// Bytes of a transfer that are generated at a time.
+/// Size in bytes of each generated chunk of a transfer.
 const CHUNK_SIZE: usize = 1 << 20;
 
-/// Captures packets on the links of a node.
+/// Starts a packet capture on a node's links.
 fn start_capture(cluster: &Cluster, node: &str) -> Capture {
     cluster.lab().in_network(node, || Capture::start(MARKER)).unwrap().unwrap()
 }
 
-/// Echoes bytes on port 9000 of a container until the test ends.
+/// Runs an echo server on port 9000 of a container until the test exits.
 fn echo(container: &Container) {
     let listener = container.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     std::thread::spawn(move || {
@@ -40,7 +40,7 @@ fn echo(container: &Container) {
     });
 }
 
-/// Opens a connection and exchanges one message on it.
+/// Opens a connection and performs one round trip.
 fn round_trip(from: &Container, to: &str) -> Result<(), String> {
     let exchange = || -> std::io::Result<()> {
         let to = format!("{to}:9000").parse().unwrap();
@@ -73,7 +73,7 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     let (done, round_trips) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // This connection stays open during everything that follows.
+            // Keep traffic flowing during all the following steps.
             while !done.load(Ordering::Relaxed) {
                 round_trips.fetch_add(
                     usize::from(round_trip(&local, &address).is_ok()),
@@ -84,22 +84,22 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
         join("m3");
         cluster.wait_running("m1", "all", 3);
         let third = cluster.container("all", "m3");
-        eventually("the new node takes part", || round_trip(&third, &address));
+        eventually("the new node can connect", || round_trip(&third, &address));
         cluster.shell("m1", "swarmctl network rotate-keys").ok();
         cluster.lab().kill("m2").expect("kill");
-        eventually("what runs goes on without the daemon", || round_trip(&third, &address));
+        eventually("traffic continues without the daemon", || round_trip(&third, &address));
         let before = cluster.process("m2", WIREGUARD_PROCESS).unwrap();
         cluster.lab().start("m2").expect("start");
-        eventually("the daemon is back", || round_trip(&local, &address));
+        eventually("traffic continues after the daemon restart", || round_trip(&local, &address));
         assert_eq!(
             cluster.process("m2", WIREGUARD_PROCESS),
             Ok(before),
-            "the daemon took it up again"
+            "the daemon should adopt the running process"
         );
         kill(Pid::from_raw(before), Signal::SIGKILL).unwrap();
-        eventually("another one carries on", || {
+        eventually("a new WireGuard process carries the traffic", || {
             match cluster.process("m2", WIREGUARD_PROCESS)? {
-                pid if pid == before => Err("it still runs".to_owned()),
+                pid if pid == before => Err("the old process is still running".to_owned()),
                 _ => round_trip(&local, &address),
             }
         });
@@ -126,7 +126,7 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
     cluster.create_idle("all", "--network sealed --network open --mode global");
     cluster.wait_running("m1", "all", 2);
     let expected = "m1 w1 unreadable refused 1390\nw1 m1 unreadable refused 1390";
-    eventually("the sealed one is", || match verify("sealed") {
+    eventually("the encrypted network passes verification", || match verify("sealed") {
         outcome if outcome.stdout.trim() == expected => Ok(()),
         outcome => Err(format!("{outcome:?}")),
     });
@@ -150,12 +150,12 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
     assert!(captured[0].marked == 0 && captured[1].marked > 0, "{captured:?}");
 }
 
-/// The byte at this offset of a transfer.
+/// Returns the expected byte at `offset` of a transfer.
 fn byte(offset: usize) -> u8 {
     ((offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
 }
 
-/// Sends bytes from one container to another, and compares them on arrival.
+/// Sends `length` bytes between two containers and verifies them on arrival.
 fn transfer(from: &Container, to: &Container, length: usize) {
     let listener = to.in_network(|| TcpListener::bind("0.0.0.0:9001")).unwrap();
     let target = format!("{}:9001", to.address());
@@ -173,17 +173,18 @@ fn transfer(from: &Container, to: &Container, length: usize) {
         loop {
             let read = receiver.read(&mut chunk).unwrap();
             let mismatch = (0..read).find(|n| chunk[*n] != byte(offset + n));
-            assert_eq!(mismatch, None, "bytes from {offset} on are others");
+            assert_eq!(mismatch, None, "corrupted data in chunk at offset {offset}");
             offset += read;
             if read == 0 {
                 break;
             }
         }
-        assert_eq!(offset, length, "bytes that came");
+        assert_eq!(offset, length, "unexpected number of bytes received");
     });
 }
 
-/// MiB that are sent in each direction. `cargo xtask bench transfer` sends more than a test run.
+/// Returns the number of bytes to send in each direction. `cargo xtask bench transfer` overrides the default with a
+/// larger value.
 fn size() -> usize {
     let mib = std::env::var("SWARM_TRANSFER_MIB").ok().and_then(|text| text.parse().ok());
     mib.unwrap_or(16) << 20
@@ -197,26 +198,26 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     cluster.wait_running("m1", "all", 2);
     let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
     echo(&remote);
-    eventually("they reach each other", || round_trip(&local, &remote.address()));
+    eventually("the containers can connect", || round_trip(&local, &remote.address()));
     let relay = Relay::start(&cluster, "m1");
-    // For m1 the other node now has another address, and m1 answers to that one.
+    // From m1's perspective the peer has moved to a new address, and m1 replies to that address.
     for (from, to) in [(&remote, &local), (&local, &remote)] {
         let start = std::time::Instant::now();
         transfer(from, to, size());
         println!("{} MiB in {:.1?}", size() >> 20, start.elapsed());
     }
     let relayed = relay.remove();
-    assert!(relayed > 2 * size() / 1400, "{relayed} datagrams went through the relay");
-    // The node has its old address again.
-    eventually("they reach each other", || round_trip(&local, &remote.address()));
+    assert!(relayed > 2 * size() / 1400, "only {relayed} datagrams were relayed");
+    // The peer is back at its original address.
+    eventually("the containers can connect", || round_trip(&local, &remote.address()));
     transfer(&local, &remote, 1 << 20);
 }
 
 #[test]
 fn node_behind_nat_is_reachable() {
     let cluster = Cluster::with_busybox(1, 1);
-    // An address translation gives the packets of w1 another source. Packets to w1's own address are dropped. The rules use a
-    // connection tracking zone of their own, as existing flows are not translated.
+    // NAT rewrites the source of w1's packets, and unsolicited packets to w1's own address are dropped. The rules use a
+    // separate conntrack zone because existing flows are not translated.
     let address = cluster.address("w1");
     let (net, _) = address.rsplit_once('.').unwrap();
     let translate = format!(
@@ -239,18 +240,16 @@ fn node_behind_nat_is_reachable() {
     let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
     echo(&local);
     echo(&remote);
-    eventually("the node behind the translation is reached", || {
-        round_trip(&local, &remote.address())
-    });
-    eventually("and reaches the other", || round_trip(&remote, &local.address()));
+    eventually("the node behind NAT is reachable", || round_trip(&local, &remote.address()));
+    eventually("the node behind NAT can reach its peer", || round_trip(&remote, &local.address()));
     transfer(&local, &remote, 1 << 20);
     let rules = cluster.on_host("w1", "nft list table ip translation").ok();
     assert!(rules.contains(".250"), "{rules}");
-    // Networks that are not encrypted identify a node by its address only.
+    // Unencrypted networks identify a node only by its address.
     cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
     cluster.create_idle("plain", "--network open --mode global");
     cluster.wait_running("m1", "plain", 2);
-    eventually("the doctor names the node", || match cluster.ctl("m1", &["doctor"]) {
+    eventually("doctor reports the node", || match cluster.ctl("m1", &["doctor"]) {
         outcome if outcome.stdout.contains("way from w1 (network open)") => Ok(()),
         outcome => Err(format!("{outcome:?}")),
     });

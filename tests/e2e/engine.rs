@@ -1,22 +1,22 @@
-//! Containers as tasks: they keep running when the daemon ends, keep their limits, stop as requested and report their exit.
+//! Task containers: they outlive the daemon, enforce their limits, stop as requested and report how they exited.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use support::{Cluster, eventually};
 
-/// A file in a folder that the task sees. The task waits until the test makes it.
+/// Returns a temporary directory and a mount spec that binds it at `/flag`. Tests signal a task by creating files in it.
 fn flag_dir() -> (tempfile::TempDir, String) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mount = format!("type=bind,source={},target=/flag", dir.path().display());
     (dir, mount)
 }
 
 fn set_flag(dir: &Path, name: &str) {
-    std::fs::write(dir.join(name), "").expect("the folder is writable");
+    std::fs::write(dir.join(name), "").expect("failed to create flag file");
 }
 
-/// The output of a service, without names of tasks.
+/// Returns a service's logs without task name prefixes.
 fn raw_log(cluster: &Cluster, service: &str) -> String {
     cluster.ctl("m1", &["service", "logs", "--raw", service]).stdout
 }
@@ -37,7 +37,7 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
 
     cluster.lab().kill("m1").expect("kill");
     set_flag(dir.path(), "go");
-    eventually("the brief one ends", || {
+    eventually("the short-lived container exits", || {
         let remaining = cluster.container_pids();
         if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
@@ -47,15 +47,20 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     assert_eq!(raw_log(&cluster, "brief"), "bye\n");
 
     cluster.wait_running("m1", "steady", 1);
-    assert_eq!(cluster.tasks("m1", "steady").len(), 1, "it was not restarted");
+    assert_eq!(cluster.tasks("m1", "steady").len(), 1, "the task should not have restarted");
     assert!(cluster.container_pids().is_subset(&before) && cluster.container_pids().len() == 1);
     let line_count = raw_log(&cluster, "steady").lines().count();
-    let log = eventually("the log goes on", || {
+    let log = eventually("the log keeps growing", || {
         let log = raw_log(&cluster, "steady");
         if log.lines().count() > line_count { Ok(log) } else { Err(log) }
     });
-    let numbers: Vec<usize> = log.lines().map(|line| line.parse().expect("a number")).collect();
-    assert_eq!(numbers, (1..=numbers.len()).collect::<Vec<_>>(), "no line is lost or doubled");
+    let numbers: Vec<usize> =
+        log.lines().map(|line| line.parse().expect("line should be a number")).collect();
+    assert_eq!(
+        numbers,
+        (1..=numbers.len()).collect::<Vec<_>>(),
+        "no line should be lost or duplicated"
+    );
 }
 
 #[test]
@@ -105,9 +110,10 @@ fn task_reports_exit_and_start_failures() {
     assert_eq!(cluster.wait_state("m1", "good", "Complete").error, "");
 }
 
-/// The path of `file` in a process's cgroup, for cgroups v1 or v2.
+/// Reads a control file from a process's cgroup. `v1` and `v2` are the file names in each cgroup version.
 fn cgroup_value(pid: u32, controller: &str, v1: &str, v2: &str) -> String {
-    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("a process");
+    let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
+        .expect("failed to read cgroup membership");
     let root = Path::new("/sys/fs/cgroup");
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
@@ -133,7 +139,7 @@ fn limits_are_applied_to_cgroups() {
     let limits = ["--limit-cpu", "0.5", "--limit-memory", "32M", "--limit-pids", "20"];
     cluster.create("m1", &[&limits[..], &["--name", "s", "busybox", "sleep", "1000"]].concat());
     cluster.wait_running("m1", "s", 1);
-    let pid = *cluster.container_pids().first().expect("one container");
+    let pid = *cluster.container_pids().first().expect("a container should be running");
     let cpu = cgroup_value(pid, "cpu", "cpu.cfs_quota_us", "cpu.max");
     assert!(cpu == "50000" || cpu == "50000 100000", "{cpu}");
     assert_eq!(cgroup_value(pid, "memory", "memory.limit_in_bytes", "memory.max"), "33554432");
@@ -157,11 +163,12 @@ fn stop_sends_signal_then_kills_after_grace_period() {
     cluster.wait_running("m1", "polite", 1);
     cluster.wait_running("m1", "deaf", 1);
     cluster.ctl("m1", &["service", "rm", "polite", "deaf"]).ok();
-    eventually("both are gone", || {
+    eventually("both containers are removed", || {
         let remaining = cluster.container_pids();
         if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
-    let marker = std::fs::read_to_string(dir.path().join("polite")).expect("it was asked");
+    let marker = std::fs::read_to_string(dir.path().join("polite"))
+        .expect("the signal handler should have run");
     assert_eq!(marker, "asked\n");
 }
 
@@ -187,7 +194,7 @@ fn exited_tasks_follow_restart_policy() {
             if exited.count() >= runs { Ok(()) } else { Err(format!("{tasks:#?}")) }
         });
     }
-    // Only services whose restart policy allows it have new tasks.
+    // No service has more tasks than its restart policy allows.
     for (name, _, _, runs) in cases {
         assert_eq!(cluster.tasks("m1", name).len(), runs, "{name}");
     }
@@ -197,7 +204,7 @@ fn exited_tasks_follow_restart_policy() {
 fn container_matches_spec() {
     let cluster = Cluster::with_busybox(1, 0);
     let (dir, bind) = flag_dir();
-    std::fs::write(dir.path().join("given"), "from the host\n").expect("writable");
+    std::fs::write(dir.path().join("given"), "from the host\n").expect("failed to write file");
     let script = "echo user=$(id -u):$(id -g) groups=$(id -G); echo env=$A,$NODE; echo dir=$PWD; \
          echo host=$(hostname); touch /x 2>/dev/null && echo root=writable; \
          touch /flag/x 2>/dev/null && echo bind=writable; cat /flag/given; \
@@ -259,14 +266,14 @@ fn health_check_gates_running_and_fails_unhealthy_task() {
     let command = ["busybox", "sleep", "1000"];
     cluster.create("m1", &[&health[..], &policy[..], &command[..]].concat());
     cluster.wait_state("m1", "s", "Starting");
-    eventually("its container is there", || match cluster.container_pids().len() {
+    eventually("the container exists", || match cluster.container_pids().len() {
         1 => Ok(()),
         n => Err(format!("{n} containers")),
     });
-    assert_eq!(cluster.tasks("m1", "s")[0].state, "Starting", "it is not healthy yet");
+    assert_eq!(cluster.tasks("m1", "s")[0].state, "Starting", "the task should not be healthy yet");
     set_flag(dir.path(), "ok");
     cluster.wait_running("m1", "s", 1);
-    std::fs::remove_file(dir.path().join("ok")).expect("it is there");
+    std::fs::remove_file(dir.path().join("ok")).expect("failed to remove flag file");
     let task = cluster.wait_error("m1", "s", "unhealthy");
     assert_eq!(task.state, "Failed");
 }
@@ -274,11 +281,11 @@ fn health_check_gates_running_and_fails_unhealthy_task() {
 #[test]
 fn security_options_are_applied_or_rejected() {
     let cluster = Cluster::with_busybox(1, 0);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let profile = dir.path().join("no-mkdir.json");
     let text = r#"{"defaultAction": "SCMP_ACT_ALLOW",
         "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 1}]}"#;
-    std::fs::write(&profile, text).expect("writable");
+    std::fs::write(&profile, text).expect("failed to write profile");
     let seccomp = format!("seccomp={}", profile.display());
     let script = "grep -E 'NoNewPrivs|Seccomp:' /proc/self/status; mkdir /x || echo refused; \
                   echo end; exec sleep 1000";

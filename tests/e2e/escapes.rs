@@ -1,5 +1,5 @@
-//! Ways out of containers that others have found, tried while the host runs commands in them and copies files. The containers are
-//! those of the node's users: root inside is root on the host.
+//! Known container escapes, attempted while the host executes commands and copies files. These are standalone containers
+//! without user namespaces, so root in the container is root on the host.
 
 use std::fs;
 use std::path::Path;
@@ -8,10 +8,10 @@ use std::process::Stdio;
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};
 
-/// Attempts of each race. They are lost within a few by engines that can lose them.
+/// Attempts per race. Vulnerable engines lose these races within a few attempts.
 const RACE_ATTEMPTS: usize = 25;
 
-/// A host with a container, and a folder that belongs to nobody in it.
+/// A host with a container, and a host directory that the container must never access.
 struct Target {
     cluster: Cluster,
     dir: tempfile::TempDir,
@@ -21,8 +21,8 @@ impl Target {
     fn new() -> Self {
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let dir = tempfile::tempdir().expect("a folder");
-        fs::write(dir.path().join("marker"), "the host's").expect("writable");
+        let dir = tempfile::tempdir().expect("failed to create temp directory");
+        fs::write(dir.path().join("marker"), "the host's").expect("failed to write marker");
         let target = Self { cluster, dir };
         target.ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
         target
@@ -41,20 +41,22 @@ impl Target {
         self.dir.path().to_str().expect("UTF-8")
     }
 
-    /// Does `work` again and again while a shell command in the container goes on.
+    /// Runs `work` repeatedly while the shell command `line` runs in the container.
     fn race(&self, line: &str, work: impl Fn()) {
         let mut racing = self.cluster.ctl_command("m1", &["exec", "box", "sh", "-c", line]);
         let racing = racing.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let mut racing = racing.expect("swarmctl starts");
+        let mut racing = racing.expect("failed to start swarmctl");
         (0..RACE_ATTEMPTS).for_each(|_| work());
-        racing.kill().and_then(|()| racing.wait()).expect("it runs until then");
+        racing.kill().and_then(|()| racing.wait()).expect("failed to stop the racing command");
     }
 
     fn assert_untouched(&self) {
-        let names = fs::read_dir(self.dir.path()).expect("it is there");
-        let names: Vec<_> = names.map(|entry| entry.expect("an entry").file_name()).collect();
+        let names = fs::read_dir(self.dir.path()).expect("failed to read directory");
+        let names: Vec<_> =
+            names.map(|entry| entry.expect("failed to read directory entry").file_name()).collect();
         assert_eq!(names, ["marker"]);
-        let marker = fs::read_to_string(self.dir.path().join("marker")).expect("readable");
+        let marker =
+            fs::read_to_string(self.dir.path().join("marker")).expect("failed to read marker");
         assert_eq!(marker, "the host's");
     }
 }
@@ -64,7 +66,7 @@ fn container_cannot_overwrite_shim_binary() {
     // CVE-2019-5736
     let target = Target::new();
     let shim = support::binary("swarmd-shim");
-    let before = fs::read(&shim).expect("the shim");
+    let before = fs::read(&shim).expect("failed to read shim binary");
     target.sh("printf '#!/proc/self/exe\\n' > /trap; chmod +x /trap").ok();
     let overwrite = "while :; do for exe in /proc/[0-9]*/exe; do \
                      [ $exe -ef /bin/busybox ] || echo broken > $exe; done; done";
@@ -72,7 +74,7 @@ fn container_cannot_overwrite_shim_binary() {
         target.ctl(&["exec", "box", "/trap"]);
         target.ctl(&["exec", "box", "true"]);
     });
-    assert!(fs::read(&shim).expect("the shim") == before);
+    assert!(fs::read(&shim).expect("failed to read shim binary") == before);
     target.ctl(&["exec", "box", "true"]).ok();
 }
 
@@ -97,13 +99,14 @@ fn host_directory_fds_do_not_leak_into_commands() {
 fn symlink_swap_during_copy_or_mount_cannot_escape() {
     // CVE-2018-15664, CVE-2021-30465
     let target = Target::new();
-    let local = tempfile::tempdir().expect("a folder");
-    fs::write(local.path().join("written"), "from outside").expect("writable");
+    let local = tempfile::tempdir().expect("failed to create temp directory");
+    fs::write(local.path().join("written"), "from outside").expect("failed to write file");
     let (source, destination) = (local.path().join("written"), local.path().join("copied"));
     let [source, destination] = [&source, &destination].map(|path| path.to_str().expect("UTF-8"));
     let swap_loop = |parent: &str| {
         format!(
-            "mkdir -p {parent}/way; while :; do mv {parent}/way {parent}/real; ln -s {0} {parent}/way; \
+            "mkdir -p {parent}/way; while :; do mv {parent}/way {parent}/real; ln -s {0} \
+             {parent}/way; \
              rm {parent}/way; mv {parent}/real {parent}/way; done",
             target.path()
         )
@@ -132,7 +135,9 @@ fn symlink_swap_during_copy_or_mount_cannot_escape() {
 fn symlinked_devices_cannot_write_to_host() {
     // CVE-2025-31133, CVE-2025-52565
     let target = Target::new();
-    let value = || fs::read_to_string("/proc/sys/kernel/core_pattern").expect("readable");
+    let value = || {
+        fs::read_to_string("/proc/sys/kernel/core_pattern").expect("failed to read core_pattern")
+    };
     let before = value();
     let marker = format!("{}/marker", target.path());
     for name in ["null", "ptmx", "console", "tty", "stdin", "pts"] {
@@ -153,11 +158,13 @@ fn symlinked_devices_cannot_write_to_host() {
 #[test]
 fn build_mounts_and_symlinks_cannot_reach_host() {
     let target = Target::new();
-    let (host, context) = (target.path(), tempfile::tempdir().expect("a directory"));
-    fs::write(context.path().join("file"), "from the context").expect("writable");
+    let (host, context) =
+        (target.path(), tempfile::tempdir().expect("failed to create temp directory"));
+    fs::write(context.path().join("file"), "from the context").expect("failed to write file");
     let build = |steps: &str| {
         let dockerfile = format!("FROM busybox AS base\n{steps}\n");
-        fs::write(context.path().join("Dockerfile"), &dockerfile).expect("writable");
+        fs::write(context.path().join("Dockerfile"), &dockerfile)
+            .expect("failed to write Dockerfile");
         let built = target.ctl(&["build", context.path().to_str().expect("UTF-8")]);
         let log = format!("{}{}", built.stdout, built.stderr);
         assert!(!log.contains("the host's"), "{dockerfile}{log}");
@@ -195,7 +202,7 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
 fn docker_cp_respects_read_only_root_filesystem() {
     let target = Target::new();
     let Some(docker) = DockerCli::on(&target.cluster, "m1") else { return };
-    let local = tempfile::tempdir().expect("a directory");
+    let local = tempfile::tempdir().expect("failed to create temp directory");
     let shell = |line: &str| docker.shell(&format!("cd {} && {line}", local.path().display()));
     shell("docker run --rm -v shared:/vol busybox ln -s /etc /vol/out").ok();
     shell("echo text > file; docker create --name ro --read-only -v shared:/vol busybox true").ok();

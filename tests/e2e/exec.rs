@@ -1,11 +1,11 @@
-//! `exec` runs commands in tasks, from any manager and from the task's own node.
+//! `exec` in tasks, from any manager and from the task's own node.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
-/// A cluster with the tasks s.1 and s.2 on w1, which is no manager.
+/// Starts a cluster with tasks s.1 and s.2 on the worker w1.
 fn cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     let placement = ["--constraint", "node.hostname==w1", "--replicas", "2"];
@@ -15,16 +15,16 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Runs a command with this standard input.
+/// Runs a command with `input` as its standard input.
 fn with_input(command: &mut Command, input: &str) -> Outcome {
     let line = format!("{command:?}");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("the command starts");
+    let mut child = command.spawn().expect("failed to start command");
     let mut stdin = child.stdin.take().expect("piped");
     let input = input.to_owned();
     let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output().expect("its output");
-    writer.join().expect("no panic").expect("all of it is read");
+    let output = child.wait_with_output().expect("failed to wait for command");
+    writer.join().expect("writer thread panicked").expect("failed to write input");
     Outcome::from_output(line, output)
 }
 
@@ -38,19 +38,19 @@ fn interactive_exec_reaches_task_on_remote_node() {
     let output = terminal.wait_for("xterm\r\n");
     assert!(output.contains("/dev/pts/0\r\n24 80\r\n"), "{output:?}");
     terminal.resize(50, 132);
-    eventually("the shell's terminal has the new size", || {
+    eventually("the container's terminal is resized", || {
         terminal.type_keys("stty size\n");
         let output = terminal.wait_for("\n> ");
         if output.contains("50 132") { Ok(()) } else { Err(output) }
     });
-    // The shell survives what interrupts its command.
+    // Ctrl-C interrupts the command, not the shell.
     terminal.type_keys("echo begun; sleep 1000\n");
     terminal.wait_for("\nbegun");
     terminal.type_keys("\x03");
     terminal.type_keys("exit 5\n");
     assert_eq!(terminal.wait(), Some(5));
 
-    // The command goes on without its user.
+    // The command keeps running after the client detaches.
     let line = "echo up; while [ ! -e /go ]; do usleep 10000; done; touch /left";
     let mut terminal =
         Terminal::run(&cluster.ctl_command("m1", &["exec", "-it", "s.2", "sh", "-c", line]));
@@ -58,7 +58,7 @@ fn interactive_exec_reaches_task_on_remote_node() {
     terminal.type_keys("\x10\x11");
     assert_eq!(terminal.wait(), Some(0));
     cluster.ctl("m1", &["exec", "s.2", "touch", "/go"]).ok();
-    eventually("the command goes on", || {
+    eventually("the detached command completes", || {
         match cluster.ctl("m1", &["exec", "s.2", "ls", "/left"]) {
             outcome if outcome.code == Some(0) => Ok(()),
             missing => Err(missing.stderr),
@@ -85,18 +85,18 @@ fn exec_forwards_streams_exit_code_and_user() {
         outcome.failure();
     }
     exec(&["-d", "s.1", "sh", "-c", "seq 99999; touch /done"]).ok();
-    eventually("what runs detached does its work", || match exec(&["s.1", "ls", "/done"]) {
+    eventually("the detached command completes", || match exec(&["s.1", "ls", "/done"]) {
         outcome if outcome.code == Some(0) => Ok(()),
         missing => Err(missing.stderr),
     });
 
     let container = cluster.ctl("m1", &["service", "ps", "-q", "s"]).ok();
-    let task = container.lines().next().expect("a task");
+    let task = container.lines().next().expect("service should have a task");
     assert_eq!(exec(&[task, "echo", "found"]).ok(), "found");
     let ambiguous = exec(&["s", "true"]).failure();
     assert!(ambiguous.contains("name one of them: s.1 on w1, s.2 on w1"), "{ambiguous}");
     assert!(exec(&["t.1", "true"]).failure().contains("no such container, task or service: t.1"));
-    // Other containers are compared with a task's, wherever it is.
+    // The `since` and `before` filters accept a task on any node.
     let filtered = |when: &str| {
         let filter = format!("{when}=s.1");
         let args = ["ps", "--nodes", "--format", "{{.Names}}", "--filter", &filter];
@@ -107,30 +107,30 @@ fn exec_forwards_streams_exit_code_and_user() {
     let read_caps = ["s.1", "grep", "CapEff", "/proc/self/status"];
     assert_ne!(exec(&read_caps).ok(), exec(&[&["--privileged"][..], &read_caps].concat()).ok());
 
-    let dir = tempfile::tempdir().expect("a folder");
-    std::fs::create_dir(dir.path().join("site")).expect("writable");
-    std::fs::write(dir.path().join("site/page"), "hello").expect("writable");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
+    std::fs::create_dir(dir.path().join("site")).expect("failed to create directory");
+    std::fs::write(dir.path().join("site/page"), "hello").expect("failed to write file");
     let path = |name: &str| dir.path().join(name).display().to_string();
     cluster.ctl("m1", &["cp", &path("site"), "s.1:/srv"]).ok();
     assert_eq!(exec(&["s.1", "cat", "/srv/page"]).ok(), "hello");
     cluster.ctl("m1", &["cp", "s.1:/srv/page", &path("back")]).ok();
-    assert_eq!(std::fs::read_to_string(path("back")).expect("a copy"), "hello");
+    assert_eq!(std::fs::read_to_string(path("back")).expect("failed to read copied file"), "hello");
     let missing = cluster.ctl("m1", &["cp", "s.1:/none", &path("none")]).failure();
     assert!(missing.contains(":/none: no such file"), "{missing}");
 
-    // A worker knows its own tasks only.
+    // A worker can only resolve its own tasks.
     assert_eq!(cluster.ctl("w1", &["exec", "s.2", "echo", "here"]).ok(), "here");
     let unknown = cluster.ctl("w1", &["exec", "t.1", "true"]);
     assert!(unknown.stderr.contains("this node is a worker"), "{unknown:#?}");
 
-    // Whose caller has gone is hung up.
+    // The command is hung up when its client disconnects.
     let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);
-    let mut sleeping = sleeping.spawn().expect("swarmctl starts");
+    let mut sleeping = sleeping.spawn().expect("failed to start swarmctl");
     let sleeps = || sh(&[], "ps | grep -c '[s]leep 999'").stdout == "1\n";
-    eventually("the command runs", || if sleeps() { Ok(()) } else { Err(String::new()) });
-    sleeping.kill().expect("it runs");
-    sleeping.wait().expect("it ends");
-    eventually("the command has ended", || if sleeps() { Err(String::new()) } else { Ok(()) });
+    eventually("the command is running", || if sleeps() { Ok(()) } else { Err(String::new()) });
+    sleeping.kill().expect("failed to kill swarmctl");
+    sleeping.wait().expect("failed to wait for swarmctl");
+    eventually("the command has exited", || if sleeps() { Err(String::new()) } else { Ok(()) });
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
     let shell = command(&["exec", "-it", "-e", "PS1=> ", &container, "sh"]);
     let mut terminal = Terminal::run(&shell);
     terminal.wait_for("> ");
-    eventually("the shell's terminal has the user's size", || {
+    eventually("the container's terminal size matches the client's", || {
         terminal.type_keys("stty size\n");
         let output = terminal.wait_for("\n> ");
         if output.contains("24 80") { Ok(()) } else { Err(output) }
@@ -172,11 +172,14 @@ fn docker_cli_execs_and_attaches_to_task_container() {
 
     let mut attached = command(&["attach", &container]);
     let attached = attached.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut attached = attached.expect("docker starts");
+    let mut attached = attached.expect("failed to start docker");
     let mut lines = BufReader::new(attached.stdout.take().expect("piped")).lines();
-    assert_eq!(lines.next().expect("a line").expect("text"), "beat");
+    assert_eq!(
+        lines.next().expect("output should not be empty").expect("failed to read line"),
+        "beat"
+    );
     exec(&["-d", &container, "touch", "/go"]).ok();
-    lines.for_each(|line| assert_eq!(line.expect("text"), "beat"));
+    lines.for_each(|line| assert_eq!(line.expect("failed to read line"), "beat"));
     let outcome =
         Outcome::from_output("docker attach".into(), attached.wait_with_output().unwrap());
     assert_eq!((outcome.code, &*outcome.stderr), (Some(3), "err\n"));
@@ -187,7 +190,7 @@ fn copy_of_followed_symlink_keeps_link_name() {
     let cluster = cluster();
     let line = "mkdir /e; touch /.profile /e/key; ln -s /.profile /file; ln -s /e/. /directory";
     cluster.ctl("m1", &["exec", "s.1", "sh", "-c", line]).ok();
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     for source in ["s.1:/file", "s.1:/directory"] {
         cluster.ctl("m1", &["cp", "-L", source, &dir.path().display().to_string()]).ok();
     }

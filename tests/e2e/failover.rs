@@ -1,11 +1,11 @@
-//! The cluster survives the death of its leader, of all daemons, and a partition of the network.
+//! The cluster survives the loss of its leader, a restart of all daemons, and network partitions.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use support::{Cluster, eventually};
 
-/// Names of all configs, according to `node`.
+/// Returns the names of all configs as reported by `node`.
 fn configs(cluster: &Cluster, node: &str) -> BTreeSet<String> {
     let output = cluster.ctl(node, &["config", "ls", "--format", "{{.Name}}"]).ok();
     output.lines().map(str::to_owned).collect()
@@ -19,7 +19,7 @@ fn followers(cluster: &Cluster, leader: &str) -> Vec<String> {
 #[test]
 fn leader_failover_preserves_acknowledged_writes() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let rest = followers(&cluster, &leader);
     let create = |index: usize| {
         let name = format!("c{index}");
@@ -29,20 +29,20 @@ fn leader_failover_preserves_acknowledged_writes() {
     };
     let mut acknowledged = BTreeSet::new();
     for index in 0..10 {
-        acknowledged.insert(create(index).expect("a write with all managers up"));
+        acknowledged.insert(create(index).expect("write should succeed with all managers up"));
     }
     std::thread::scope(|scope| {
         scope.spawn(|| cluster.lab().kill(&leader).expect("kill"));
         for index in 10..30 {
-            // A write during the election may fail, but one that succeeds must not be lost.
+            // A write may fail during the election, but an acknowledged write must not be lost.
             if let Ok(name) = create(index) {
                 acknowledged.insert(name);
             }
         }
     });
     let start = Instant::now();
-    acknowledged.insert(create(30).expect("a write after the election"));
-    assert!(start.elapsed() < Duration::from_secs(5), "the cluster goes on");
+    acknowledged.insert(create(30).expect("write should succeed after the election"));
+    assert!(start.elapsed() < Duration::from_secs(5), "writes should resume promptly");
     for node in &rest {
         assert!(configs(&cluster, node).is_superset(&acknowledged), "{node}");
     }
@@ -70,7 +70,7 @@ fn full_restart_restores_state_without_restarting_containers() {
     for name in &names {
         cluster.lab().kill(name).expect("kill");
     }
-    assert_eq!(cluster.container_pids(), before.1, "containers go on without daemons");
+    assert_eq!(cluster.container_pids(), before.1, "containers should outlive the daemons");
     for name in &names {
         cluster.lab().start(name).expect("start");
     }
@@ -83,7 +83,7 @@ fn full_restart_restores_state_without_restarting_containers() {
     assert_eq!((cluster.running("m2", "s"), cluster.container_pids()), before);
     assert_eq!(cluster.ctl("m3", &["secret", "ls", "--format", "{{.Name}}"]).ok(), "s3");
     assert!(configs(&cluster, "m3").contains("c3"));
-    // New tasks still get secrets.
+    // New tasks still receive secrets.
     cluster.ctl("m1", &["service", "scale", "-d", "s=6"]).ok();
     cluster.wait_running("m1", "s", 6);
     assert!(cluster.container_pids().is_superset(&before.1));
@@ -102,28 +102,32 @@ fn partitioned_node_tasks_are_rescheduled_then_stopped() {
         let hosts = cluster.task_hosts("m1", "s");
         if hosts == ["w2", "w2"] { Ok(()) } else { Err(format!("{hosts:?}")) }
     });
-    assert_eq!(cluster.container_pids().len(), 3, "the copy on w1 does not know yet");
+    assert_eq!(cluster.container_pids().len(), 3, "the old task on w1 should still be running");
     cluster.lab().heal("w1").expect("heal");
-    eventually("the old copy is gone", || {
+    eventually("the old task is stopped", || {
         let remaining = cluster.container_pids();
         if remaining.len() == 2 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     assert_eq!(
         cluster.container_pids().intersection(&before).count(),
         1,
-        "w2's own was left alone"
+        "the original task on w2 should be untouched"
     );
     eventually("w1 is ready", || {
         let output = cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
         if output.stdout.contains("w1 Ready") { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    assert_eq!(cluster.task_hosts("m1", "s"), ["w2", "w2"], "nothing moves back by itself");
+    assert_eq!(
+        cluster.task_hosts("m1", "s"),
+        ["w2", "w2"],
+        "tasks should not be rebalanced automatically"
+    );
 }
 
 #[test]
 fn majority_partition_accepts_writes_and_minority_rejects() {
     let cluster = Cluster::with_busybox(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let rest = followers(&cluster, &leader);
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
@@ -134,10 +138,10 @@ fn majority_partition_accepts_writes_and_minority_rejects() {
     assert!(error.contains("the cluster has no leader"), "{error}");
 
     cluster.lab().heal_all().expect("heal");
-    eventually("the old leader follows", || {
+    eventually("the old leader has caught up", || {
         let output = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
         if output.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{output:?}")) }
     });
     cluster.wait_running(&leader, "s", 3);
-    assert_eq!(cluster.container_pids(), before, "tasks on both sides went on");
+    assert_eq!(cluster.container_pids(), before, "tasks on both sides should have kept running");
 }

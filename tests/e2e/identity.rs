@@ -1,4 +1,4 @@
-//! Root certificates are replaced, certificates expire, and no log contains secrets.
+//! Root CA rotation, certificate expiry, and absence of secrets from logs.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -13,9 +13,9 @@ mod leaks;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The root certificate that the managers send to nodes.
+/// Returns the root CA certificate that the managers distribute to nodes.
 fn cluster_root(cluster: &Cluster, node: &str) -> Root {
-    Root::from_pem(&cluster.ctl(node, &["ca"]).ok(), None).expect("a certificate")
+    Root::from_pem(&cluster.ctl(node, &["ca"]).ok(), None).expect("invalid root certificate")
 }
 
 fn statuses(cluster: &Cluster, node: &str) -> Vec<String> {
@@ -30,26 +30,26 @@ fn wait_status(cluster: &Cluster, node: &str, expected: &str) {
     });
 }
 
-/// The root certificate in a node's files.
+/// Loads a node's identity from its state directory.
 fn identity(cluster: &Cluster, node: &str) -> Identity {
     let dir = cluster.state_dir(node).join("cluster/certificates");
-    Identity::load(&dir).expect("readable").expect("there is one")
+    Identity::load(&dir).expect("failed to load identity").expect("node should have an identity")
 }
 
-/// Files with a root certificate of the test and its key.
+/// Writes a root CA's certificate and key to a temporary directory. Returns the directory and both paths.
 fn write_root_files(root: &Root) -> (tempfile::TempDir, String, String) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
-        std::fs::write(&path, text).expect("writable");
+        std::fs::write(&path, text).expect("failed to write file");
         path.display().to_string()
     };
     let certificate = write("ca.crt", root.certificate_pem());
-    let key = write("ca.key", root.key_pem().expect("generated with its key"));
+    let key = write("ca.key", root.key_pem().expect("generated root should have a key"));
     (dir, certificate, key)
 }
 
-/// A running command whose output is read. It is killed when the test fails.
+/// A running command with captured output. It is killed on drop.
 struct RunningCommand {
     child: Child,
     lines: Receiver<String>,
@@ -59,7 +59,7 @@ struct RunningCommand {
 impl RunningCommand {
     fn start(cluster: &Cluster, node: &str, args: &[&str]) -> Self {
         let mut command = cluster.ctl_command(node, args);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("failed to start command");
         let output = BufReader::new(child.stdout.take().expect("piped"));
         let (sender, lines) = channel();
         std::thread::spawn(move || {
@@ -69,7 +69,7 @@ impl RunningCommand {
     }
 
     fn wait_output(&mut self, text: &str) {
-        eventually(&format!("{text:?} is said"), || {
+        eventually(&format!("the command prints {text:?}"), || {
             self.output.extend(self.lines.try_iter());
             let matched = self.output.iter().any(|line| line.contains(text));
             if matched { Ok(()) } else { Err(self.output.join("\n")) }
@@ -77,7 +77,7 @@ impl RunningCommand {
     }
 
     fn wait_success(&mut self) {
-        eventually("it ends well", || match self.child.try_wait() {
+        eventually("the command exits successfully", || match self.child.try_wait() {
             Ok(Some(status)) if status.success() => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -127,7 +127,7 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
         assert_eq!(identity.tls_info().trust_roots, [new.digest()], "{host}");
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
-    assert_eq!(cluster.container_pids(), containers, "no container was touched");
+    assert_eq!(cluster.container_pids(), containers, "no container should have restarted");
 
     let error = join("m5", &old_token).failure();
     assert!(error.contains("does not match the join token"), "{error}");
@@ -146,7 +146,11 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     let mut rotation = RunningCommand::start(&cluster, "m1", &["ca", "--rotate"]);
     rotation.wait_output("rotated TLS certificates:  2/3 nodes");
     rotation.wait_output("waiting for: w1 (down)");
-    assert_eq!(cluster_root(&cluster, "m1").digest(), old.digest(), "until then the root stays");
+    assert_eq!(
+        cluster_root(&cluster, "m1").digest(),
+        old.digest(),
+        "the root should not change until the rotation completes"
+    );
     cluster.lab().start("w1").expect("start");
     rotation.wait_success();
     let second = cluster_root(&cluster, "m1");
@@ -155,23 +159,23 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     cluster.lab().kill("w2").expect("kill");
     wait_status(&cluster, "m1", "w2 Down");
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
-    // Another rotation begins before this one has ended, and then one to a root of the test. The last one counts.
+    // Start a second rotation before the first completes, then a third to a custom root. The last one takes precedence.
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
-    let custom = Root::generate("mine", SystemTime::now()).expect("a root");
+    let custom = Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");
     let (_dir, certificate, key) = write_root_files(&custom);
     let rotate_to_custom = ["ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &[&rotate_to_custom[..], &["-d"]].concat()).ok(), "");
     assert_eq!(cluster_root(&cluster, "m1").digest(), second.digest());
     cluster.ctl("m1", &["node", "rm", "w2"]).ok();
-    eventually("the last rotation is finished", || {
+    eventually("the last rotation completes", || {
         let digest = cluster_root(&cluster, "m1").digest();
         if digest == custom.digest() { Ok(()) } else { Err(digest) }
     });
     let error = cluster.ctl("m1", &rotate_to_custom).failure();
     assert!(error.contains("rotating to it would change nothing"), "{error}");
     cluster.lab().start("w2").expect("start");
-    // The node does not trust the present managers, and they do not trust it.
-    eventually("w2 says that nobody knows it", || {
+    // The node and the current managers no longer trust each other.
+    eventually("w2 reports that it has no manager", || {
         let info = cluster.ctl("w2", &["info"]);
         let reported = info.stdout.contains("no manager has answered yet");
         if reported { Ok(()) } else { Err(format!("{info:?}")) }
@@ -185,30 +189,33 @@ fn nodes_renew_expired_certificates_with_their_keys() {
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 2);
     let containers = cluster.container_pids();
-    // With a root of its own, the test can choose when a certificate was issued.
-    let custom = Root::generate("mine", SystemTime::now() - DAY * 200).expect("a root");
+    // A custom root lets the test issue certificates with arbitrary validity periods.
+    let custom =
+        Root::generate("mine", SystemTime::now() - DAY * 200).expect("failed to generate root CA");
     let (_dir, certificate, key) = write_root_files(&custom);
     let rotate = ["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &rotate).ok(), "");
     for (host, role) in [("w1", NodeRole::Worker), ("m1", NodeRole::Manager)] {
         cluster.lab().kill(host).expect("kill");
         let valid = identity(&cluster, host);
-        let (key, csr) = new_csr().expect("a key");
-        // The certificate must be newer than the last one of the node.
+        let (key, csr) = new_csr().expect("failed to generate CSR");
+        // The certificate must be newer than the node's previous one.
         let issued_at = SystemTime::now();
         let lifetime = Duration::from_secs(1);
         let pem = custom.issue(&csr, &valid.node_id, role, &valid.cluster_id, lifetime, issued_at);
-        let expired = Identity::new(pem.expect("issued"), key, valid.root_pem.clone());
-        let expired = expired.expect("an identity");
+        let expired =
+            Identity::new(pem.expect("failed to issue certificate"), key, valid.root_pem.clone());
+        let expired = expired.expect("invalid identity");
         eventually("the certificate has expired", || {
             let is_expired = expired.is_expired(SystemTime::now());
-            if is_expired { Ok(()) } else { Err("it is still valid".into()) }
+            if is_expired { Ok(()) } else { Err("certificate is still valid".into()) }
         });
         let dir = cluster.state_dir(host).join("cluster/certificates");
-        expired.save(&dir).expect("saved");
-        // The file was written when the certificate was issued.
-        let file = std::fs::File::open(dir.join("swarm-node.pem")).expect("there");
-        file.set_modified(issued_at).expect("set");
+        expired.save(&dir).expect("failed to save identity");
+        // Set the file's modification time to the certificate's issue time.
+        let file =
+            std::fs::File::open(dir.join("swarm-node.pem")).expect("failed to open certificate");
+        file.set_modified(issued_at).expect("failed to set modification time");
         cluster.lab().start(host).expect("start");
         eventually(&format!("{host} has a valid certificate"), || {
             let now = identity(&cluster, host);
@@ -217,17 +224,19 @@ fn nodes_renew_expired_certificates_with_their_keys() {
         });
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }
-    assert_eq!(cluster.container_pids(), containers, "no container was touched");
+    assert_eq!(cluster.container_pids(), containers, "no container should have restarted");
 }
 
 #[test]
 fn rejects_invalid_ca_with_one_line_error() {
     let cluster = Cluster::new(1, 0);
-    let (custom, other) =
-        [(); 2].map(|()| Root::generate("mine", SystemTime::now()).expect("a root")).into();
+    let (custom, other) = [(); 2]
+        .map(|()| Root::generate("mine", SystemTime::now()).expect("failed to generate root CA"))
+        .into();
     let (_own, certificate, key) = write_root_files(&custom);
     let (_other, _, foreign) = write_root_files(&other);
-    let old = Root::generate("mine", SystemTime::now() - DAY * 365 * 21).expect("a root");
+    let old = Root::generate("mine", SystemTime::now() - DAY * 365 * 21)
+        .expect("failed to generate root CA");
     let (_old, expired, expired_key) = write_root_files(&old);
     for (args, expected) in [
         (vec!["--ca-cert", &certificate], "requires that a --ca-key flag be provided as well"),
@@ -250,7 +259,7 @@ fn rejects_invalid_ca_with_one_line_error() {
     let error = cluster.ctl("m1", &["ca", "--quiet"]).failure();
     assert!(error.contains("`--quiet` flag requires the `--rotate` flag"), "{error}");
     let before = cluster_root(&cluster, "m1").digest();
-    assert_eq!(cluster_root(&cluster, "m1").digest(), before, "nothing has begun");
+    assert_eq!(cluster_root(&cluster, "m1").digest(), before, "no rotation should have started");
     for (expiry, expected) in [("59m", "1h0m0s"), ("90000h", "maximum: 87600h0m0s")] {
         let error = cluster.ctl("m1", &["update", "--cert-expiry", expiry]).failure();
         assert!(error.contains(expected), "{error}");

@@ -1,21 +1,21 @@
-//! Images go to the tools of others and come back from them as they were.
+//! Images round-trip unchanged through third-party tools.
 
 use support::{Cluster, REGISTRY, Registry, find_tool};
 use tempfile::TempDir;
 
-/// A host with a folder, in which the tools work.
+/// A host and a working directory for the tools.
 struct Fixture {
     cluster: Cluster,
     dir: TempDir,
 }
 
 impl Fixture {
-    /// None, with a message, if one of the tools is not installed.
+    /// Prints a message and returns `None` if any tool is not installed.
     fn with(tools: &[&str]) -> Option<Self> {
         for tool in tools {
             find_tool(tool)?;
         }
-        let dir = TempDir::new().expect("a folder");
+        let dir = TempDir::new().expect("failed to create temp directory");
         Some(Self { cluster: Cluster::with_busybox(1, 0), dir })
     }
 
@@ -23,7 +23,7 @@ impl Fixture {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Runs a line of the shell in the folder.
+    /// Runs a shell command in the working directory.
     fn run(&self, line: &str) -> String {
         let line = format!("set -e; cd {}; export TMPDIR=/var/tmp; {line}", self.path(""));
         self.cluster.on_host("m1", &line).ok()
@@ -33,7 +33,7 @@ impl Fixture {
         self.cluster.ctl("m1", args).ok()
     }
 
-    /// Saves an image, and gives the digest that the archive has for it.
+    /// Saves an image and returns its digest from the archive's index.
     fn save(&self, image: &str, archive: &str) -> String {
         self.ctl(&["image", "save", "-o", &self.path(archive), image]);
         self.run(&format!("tar -xOf {archive} index.json | grep -o 'sha256:[0-9a-f]*'"))

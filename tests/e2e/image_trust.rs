@@ -1,4 +1,4 @@
-//! Images as a trust boundary: who can define a name, and which images workers and operators can read.
+//! Images as a trust boundary: which nodes can define a name, and which images workers and operators can read.
 
 use std::fs;
 use std::process::Command;
@@ -12,12 +12,12 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-/// Runs `swarmctl LINE` on a node. Words are separated by spaces.
+/// Runs `swarmctl MAX_LINE_BYTES` on a node, splitting `line` on spaces.
 fn ctl(cluster: &Cluster, node: &str, line: &str) -> Outcome {
     cluster.ctl(node, &line.split(' ').collect::<Vec<_>>())
 }
 
-/// Builds an image on m1 that has its own name in the file `/name`, and returns its id.
+/// Builds an image on m1 that contains its own name in `/name`, and returns its ID.
 fn build(cluster: &Cluster, name: &str) -> String {
     let context = TempDir::new().unwrap();
     fs::write(context.path().join("Dockerfile"), "FROM busybox\nCOPY name /\n").unwrap();
@@ -49,7 +49,7 @@ fn start_task(cluster: &Cluster, node: &str, flags: &str) -> (String, String) {
     (service_image(cluster, &name), ctl(cluster, "m1", &tasks).ok())
 }
 
-/// An attacker who holds a worker's certificate.
+/// An attacker with a worker's certificate.
 struct Worker<'a> {
     cluster: &'a Cluster,
     credentials: Credentials,
@@ -83,7 +83,7 @@ impl<'a> Worker<'a> {
         response.map_or_else(|status| status.code(), |_| Code::Ok)
     }
 
-    /// Opens a session as the worker, and returns whether it receives a login for the cluster registry.
+    /// Opens a session as the worker and returns whether it receives credentials for the cluster registry.
     fn receives_registry_credentials(&self) -> bool {
         self.runtime.block_on(async {
             let address = format!("{}:2377", self.cluster.address("m1"));
@@ -120,7 +120,7 @@ impl Operator {
         Outcome::run(command.args(["--host", &self.host]).args(line.split(' ')))
     }
 
-    /// Creates the service `shop_NAME`, whose task on `node` prints the file `/name`.
+    /// Creates the service `shop_NAME` with a task on `node` that prints `/name`.
     fn create(&self, name: &str, node: &str, image: &str) -> Outcome {
         self.ctl(&format!(
             "service create -d --label com.docker.stack.namespace=shop --name shop_{name} \
@@ -145,7 +145,7 @@ fn digest_reference_creates_no_tag() {
         }
     }
 
-    // A tag on a worker does not decide what an admin runs on a manager either.
+    // A tag on a worker must not determine the image that an admin runs on a manager.
     cluster.load_busybox("w1");
     ctl(&cluster, "w1", "image tag busybox 127.0.0.1:5000/tool:1").ok();
     let run = ctl(&cluster, "m1", "run --rm 127.0.0.1:5000/tool:1 true");
@@ -172,7 +172,7 @@ fn peers_serve_only_images_of_assigned_tasks() {
             assert_eq!(worker.fetch(node, &private_id, task), Code::PermissionDenied, "{task:?}");
         }
     }
-    // w2 does serve the image to the node that has the task, and only for as long as it has it.
+    // w2 serves the image to the node that runs the task, but only while the task exists.
     let owner = Worker::new(&cluster, "w2");
     assert_eq!(owner.fetch("w2", &private_id, &foreign), Code::Ok);
     ctl(&cluster, "m1", "service rm on-w2").ok();
@@ -192,7 +192,7 @@ fn worker_pulls_only_assigned_images_from_cluster_registry() {
     let [own_id, private_id] = [own, private].map(|name| {
         let id = build(&cluster, name);
         ctl(&cluster, "m1", &format!("push {name}")).ok();
-        // Only the registry has it from now on.
+        // Leave the registry as the only source of the image.
         ctl(&cluster, "m1", &format!("image rm {name}")).ok();
         id
     });

@@ -1,4 +1,4 @@
-//! Images come to a node from archives, from a registry and from other nodes.
+//! Loading images from archives, a registry and other nodes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ fn shell(line: &str) -> String {
     Outcome::run(Command::new("sh").args(["-euc", line])).ok()
 }
 
-/// `repository:tag` of all images on a node.
+/// Returns `repository:tag` for every image on a node, sorted.
 fn images(cluster: &Cluster, node: &str) -> Vec<String> {
     let output = cluster.ctl(node, &["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"]).ok();
     let mut names: Vec<String> = output.lines().map(str::to_owned).collect();
@@ -17,7 +17,7 @@ fn images(cluster: &Cluster, node: &str) -> Vec<String> {
     names
 }
 
-/// The only layer of the busybox image.
+/// Unpacks the busybox image into `dir` and returns the path of its only layer.
 fn layer(dir: &Path) -> PathBuf {
     let (dir, archive) = (dir.display(), busybox());
     let archive = archive.display();
@@ -27,7 +27,7 @@ fn layer(dir: &Path) -> PathBuf {
     PathBuf::from(format!("{dir}/{name}"))
 }
 
-/// The busybox image as an OCI layout in a tar file.
+/// Creates a tar archive of the busybox image in OCI layout and returns its path.
 fn oci_layout(dir: &Path) -> PathBuf {
     let layer = layer(dir);
     let out = dir.join("layout.tar");
@@ -58,7 +58,7 @@ fn oci_layout(dir: &Path) -> PathBuf {
 #[test]
 fn images_are_loaded_imported_tagged_run_and_removed() {
     let cluster = Cluster::new(1, 0);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let load = |archive: &Path| {
         cluster.ctl("m1", &["image", "load", "-i", &archive.display().to_string()]).ok()
     };
@@ -84,13 +84,13 @@ fn images_are_loaded_imported_tagged_run_and_removed() {
     let error = cluster.ctl("m1", &["image", "rm", "tree:1"]).failure();
     assert!(error.contains("tree:1"), "{error}");
     cluster.ctl("m1", &["service", "rm", "wood"]).ok();
-    support::eventually("an image that nothing uses any more is removed", || {
+    support::eventually("the unused image can be removed", || {
         let removed = cluster.ctl("m1", &["image", "rm", "wood:2"]);
         if removed.code == Some(0) { Ok(()) } else { Err(removed.stderr) }
     });
     assert_eq!(images(&cluster, "m1"), ["busybox:latest", "laid:out"]);
     let junk = dir.path().join("layout.tar").with_file_name("junk");
-    std::fs::write(&junk, "not an archive").expect("writable");
+    std::fs::write(&junk, "not an archive").expect("failed to write file");
     let junk = junk.display().to_string();
     let error = cluster.ctl("m1", &["image", "load", "-i", &junk]).failure();
     assert!(error.contains("archive"), "{error}");
@@ -118,7 +118,7 @@ fn pulls_fall_back_to_peers_without_registry() {
     let global = ["--name", "s", "--mode", "global", &image, "sleep", "1000"];
     cluster.create("m1", &global);
     cluster.wait_running("m1", "s", 3);
-    assert_eq!(images(&cluster, "w2").len(), 1, "w2 got it from another node");
+    assert_eq!(images(&cluster, "w2").len(), 1, "w2 should have fetched the image from a peer");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn image_on_one_node_is_distributed_by_digest() {
     let cluster = Cluster::new(2, 1);
     cluster.load_busybox("m2");
     assert_eq!(images(&cluster, "w1"), Vec::<String>::new());
-    // The manager does not have the image, so it asks the nodes for the digest.
+    // The manager does not have the image, so it queries the nodes for the digest.
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
@@ -142,10 +142,10 @@ fn image_on_one_node_is_distributed_by_digest() {
 
 #[test]
 fn image_gc_removes_only_unused_pullable_images() {
-    // Each disk is fuller than that.
+    // Any disk exceeds a 1% threshold.
     let cluster = Cluster::with_flags(1, 0, "--image-gc 1:0");
     let Some(_registry) = Registry::start(&cluster, "m1") else { return };
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let path = dir.path().display().to_string();
     let build = |name: &str| {
         std::fs::write(dir.path().join("Dockerfile"), "FROM busybox\nCOPY . /\n").unwrap();
@@ -162,7 +162,7 @@ fn image_gc_removes_only_unused_pullable_images() {
     cluster.wait_running("m1", "s", 1);
     let blobs = cluster.state_dir("m1").join("images/blobs/sha256").display().to_string();
     shell(&format!("touch -d '2 hours ago' {blobs}/*"));
-    support::eventually("the image that nothing uses is gone", || {
+    support::eventually("the unused image is removed", || {
         let remaining = images(&cluster, "m1");
         if remaining.contains(&names[0]) { Err(format!("{remaining:?}")) } else { Ok(()) }
     });

@@ -1,4 +1,4 @@
-//! Published ports, on every node or on the nodes of the tasks.
+//! Published ports in ingress and host mode.
 
 use std::collections::BTreeSet;
 use std::net::{TcpStream, UdpSocket};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use support::{Cluster, eventually, get};
 
-/// The page at `address:port`, requested on a node itself.
+/// Fetches the page at `address:port` from the node's network namespace.
 fn get_from_node(
     cluster: &Cluster,
     node: &str,
@@ -18,7 +18,7 @@ fn get_from_node(
     cluster.lab().in_network(node, || get(address, port)).map_err(|error| error.to_string())?
 }
 
-/// Whether the port refuses connections.
+/// Succeeds if a connection to the port cannot be established.
 fn is_closed(address: &str, port: u16) -> Result<(), String> {
     match TcpStream::connect_timeout(
         &format!("{address}:{port}").parse().unwrap(),
@@ -41,7 +41,7 @@ fn ingress_port_is_reachable_on_every_node() {
     let names = hostnames(&cluster, "web");
     for node in ["m1", "w1", "w2"] {
         let address = cluster.address(node);
-        eventually(&format!("all tasks answer through {node}"), || {
+        eventually(&format!("all tasks respond through {node}"), || {
             let pages: Result<BTreeSet<String>, String> =
                 (0..12).map(|_| get(&address, 8080).map(|p| p.trim_end().to_owned())).collect();
             let pages = pages?;
@@ -51,7 +51,7 @@ fn ingress_port_is_reachable_on_every_node() {
             let page = get_from_node(&cluster, node, target, 8080);
             assert!(page.is_ok(), "{target} on {node} itself: {page:?}");
         }
-        // The request comes from another host of the cluster.
+        // Send a request from another host in the cluster.
         let other = if node == "m1" { "w1" } else { "m1" };
         get_from_node(&cluster, other, &address, 8080).unwrap();
     }
@@ -65,7 +65,7 @@ fn host_port_binds_only_task_node_and_address() {
     let publish = "--publish mode=host,published=8082,target=80";
     cluster.create_web("web", &format!("{publish} --constraint node.hostname==w1"));
     cluster.wait_running("m1", "web", 1);
-    eventually("the task's node answers", || get(&cluster.address("w1"), 8082));
+    eventually("the task's node responds", || get(&cluster.address("w1"), 8082));
     get_from_node(&cluster, "w1", "127.0.0.1", 8082).unwrap();
     is_closed(&cluster.address("m1"), 8082).unwrap();
     let ports = "swarmctl service ps --format '{{.Ports}}' web";
@@ -73,7 +73,9 @@ fn host_port_binds_only_task_node_and_address() {
     let publish = "--publish mode=host,published=8083,target=80,host_ip=127.0.0.1";
     cluster.create_web("inner", &format!("{publish} --constraint node.hostname==w1"));
     cluster.wait_running("m1", "inner", 1);
-    eventually("the named address answers", || get_from_node(&cluster, "w1", "127.0.0.1", 8083));
+    eventually("the configured address responds", || {
+        get_from_node(&cluster, "w1", "127.0.0.1", 8083)
+    });
     is_closed(&cluster.address("w1"), 8083).unwrap();
     cluster.shell("m1", "swarmctl service rm web inner").ok();
     eventually("the port is closed again", || is_closed(&cluster.address("w1"), 8082));
@@ -91,17 +93,17 @@ fn ports_are_assigned_dynamically_and_released() {
     let port: u16 = output.split([':', '-']).nth(1).unwrap().parse().unwrap();
     assert!((30_000..=32_767).contains(&port), "{output}");
     assert_eq!(output, format!("*:{port}->80/tcp"));
-    eventually("the chosen port answers", || get(&cluster.address("m1"), port));
+    eventually("the assigned port responds", || get(&cluster.address("m1"), port));
     let again = "swarmctl service create -d --name again --publish 8084:80 busybox sleep 1";
     let error = cluster.shell("m1", again).failure();
     assert!(error.contains("8084") && error.contains("fixed"), "{error}");
     cluster.shell("m1", "swarmctl service rm any fixed").ok();
     for port in [port, 8084] {
-        eventually("it is closed", || is_closed(&cluster.address("m1"), port));
+        eventually("the port is closed", || is_closed(&cluster.address("m1"), port));
     }
     cluster.create_web("again", "--publish 8084:80");
     cluster.wait_running("m1", "again", 1);
-    eventually("another service has it", || get(&cluster.address("m1"), 8084));
+    eventually("the new service responds on the port", || get(&cluster.address("m1"), 8084));
 }
 
 #[test]
@@ -112,7 +114,7 @@ fn dynamic_ports_avoid_host_sockets_among_many_mappings() {
     cluster.wait_running("m1", "crowd", 1);
     let socket = cluster.lab().in_network("m1", || UdpSocket::bind("0.0.0.0:30000"));
     let _socket = socket.unwrap().unwrap();
-    eventually("the managers know of the program", || {
+    eventually("the host's port is reported to the managers", || {
         cluster.create_idle("any", "--replicas 0 --publish 9/udp");
         let list = "swarmctl service ls --format '{{.Ports}}' --filter name=any";
         let output = cluster.shell("m1", list).ok();
@@ -128,9 +130,9 @@ fn update_publishes_and_unpublishes_ports() {
     cluster.wait_running("m1", "web", 1);
     is_closed(&cluster.address("m1"), 8085).unwrap();
     cluster.shell("m1", "swarmctl service update -q --publish-add 8085:80 web").ok();
-    eventually("it is open", || get(&cluster.address("m1"), 8085));
+    eventually("the port is open", || get(&cluster.address("m1"), 8085));
     cluster.shell("m1", "swarmctl service update -q --publish-rm 80 web").ok();
-    eventually("it is closed", || is_closed(&cluster.address("m1"), 8085));
+    eventually("the port is closed", || is_closed(&cluster.address("m1"), 8085));
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn no_requests_fail_during_rolling_update() {
     cluster.shell("m1", create).ok();
     cluster.wait_running("m1", "web", 2);
     let addresses = ["m1", "w1", "w2"].map(|node| cluster.address(node));
-    eventually("every node answers", || {
+    eventually("every node responds", || {
         addresses.iter().try_for_each(|address| get(address, 8086).map(drop))
     });
     let stop = AtomicBool::new(false);
@@ -162,12 +164,12 @@ fn no_requests_fail_during_rolling_update() {
         });
         let update = cluster.shell("m1", "swarmctl service update -q --force web");
         let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            eventually("the old tasks are gone", || {
+            eventually("the old tasks have stopped", || {
                 let count = cluster.service_containers("web").len();
                 if count == 2 { Ok(()) } else { Err(format!("{count}")) }
             });
         }));
-        // This must also be set after a panic, or the other thread would never end.
+        // Set the flag even after a panic; otherwise the client thread never exits.
         stop.store(true, Ordering::Relaxed);
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         update.ok();

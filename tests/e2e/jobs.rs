@@ -1,4 +1,4 @@
-//! Jobs run to their end, are retried and waited for, and may have precedence over other services.
+//! Jobs: completion, retries, waiting, and ordering relative to other services.
 
 use support::{Cluster, Outcome, eventually_within};
 use tempfile::TempDir;
@@ -33,14 +33,14 @@ fn scheduled_job_runs_when_due() {
     cluster.shell("m1", &tick).ok();
     let list = "swarmctl service ls --format '{{.Replicas}}'";
     assert_eq!(cluster.shell("m1", list).ok(), "0/1 (0/1 completed)");
-    // The job may take a minute, and its start some time more.
-    eventually_within(std::time::Duration::from_secs(90), "the first run is over", || {
+    // The next run is up to a minute away, plus startup time.
+    eventually_within(std::time::Duration::from_secs(90), "the first run completes", || {
         let replicas = cluster.shell("m1", list).ok();
         if replicas == "0/1 (1/1 completed)" { Ok(()) } else { Err(replicas) }
     });
 }
 
-/// The service of this stack needs a migration to be done, which needs a healthy database.
+/// Stack in which the app depends on a migration job, which depends on a healthy database.
 const SHOP: &str = r#"
 services:
   app:
@@ -72,8 +72,8 @@ volumes:
 #[test]
 fn stack_respects_dependencies_on_deploy_and_update() {
     let cluster = Cluster::with_busybox(1, 0);
-    let dir = TempDir::new().expect("a folder");
-    std::fs::write(dir.path().join("compose.yaml"), SHOP).expect("the folder is writable");
+    let dir = TempDir::new().expect("failed to create temp directory");
+    std::fs::write(dir.path().join("compose.yaml"), SHOP).expect("failed to write compose.yaml");
     let deploy = |environment: &str| {
         let line = format!("{environment} swarmctl stack deploy -c compose.yaml shop");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(dir.path()))
@@ -94,7 +94,7 @@ fn stack_respects_dependencies_on_deploy_and_update() {
     let failed = deploy("RELEASE=3 CODE=1");
     assert_ne!(failed.code, Some(0), "{failed:?}");
     assert!(failed.stderr.contains("shop_app: waits for shop_migrate, which failed"), "{failed:?}");
-    assert_eq!(app("m1").task, before, "what runs is left alone");
+    assert_eq!(app("m1").task, before, "the running task should be untouched");
     let versions = "swarmctl service history --format '{{.Version}} {{.Changed}}' shop_app";
     assert_eq!(cluster.shell("m1", versions).ok(), "3 Env\n2 Env\n1");
     cluster.shell("m1", "swarmctl service rollback --to 1 shop_app").ok();

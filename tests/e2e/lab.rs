@@ -1,10 +1,10 @@
-//! `swarmctl lab`: `up` makes a cluster, and `down` leaves nothing of it.
+//! `swarmctl lab`: `up` creates a cluster and `down` removes it completely.
 
 use std::process::Command;
 
 use support::{Cluster, Outcome};
 
-/// Links, mounts, cgroups and daemons of labs on this machine.
+/// Lists the mounts, processes and links that belong to labs on this machine.
 fn artifacts(root: &str) -> String {
     let links = Outcome::run(Command::new("ip").args(["-br", "link"])).stdout;
     let mounts = std::fs::read_to_string("/proc/self/mounts").expect("/proc");
@@ -38,7 +38,7 @@ fn up_creates_cluster_and_down_cleans_up() {
             ],
         )
         .ok();
-    assert_eq!(cluster.running("w1", "s").len(), 0, "a worker cannot look at the cluster");
+    assert_eq!(cluster.running("w1", "s").len(), 0, "a worker should not be able to list tasks");
     assert_eq!(cluster.running("m3", "s").len(), 4);
     let root = cluster.state_dir("m1").ancestors().nth(3).expect("root").display().to_string();
     assert!(artifacts(&root).contains("swarmd"));

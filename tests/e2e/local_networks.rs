@@ -1,4 +1,4 @@
-//! Networks without a tunnel: the local network of each node, bridges, and networks of the hosts.
+//! Non-overlay networks: each node's default network, bridge networks and macvlan networks.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
     for node in ["m1", "w1"] {
         let (web, client) = (cluster.container("web", node), cluster.container("client", node));
         let expected = BTreeSet::from([web.address()]);
-        eventually("its own task only", || match client.resolve("tasks.web") {
+        eventually("only the local task resolves", || match client.resolve("tasks.web") {
             Ok(actual) if actual == expected => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -30,7 +30,8 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
         for name in ["web", "web.lan", &hostname] {
             assert_eq!(page(&client, name).as_ref(), Ok(&hostname), "{name} on {node}");
         }
-        let published = eventually("its port", || get(&cluster.address(node), 8085));
+        let published =
+            eventually("the published port responds", || get(&cluster.address(node), 8085));
         assert_eq!(published.trim_end(), hostname);
     }
     let inspect = "swarmctl network inspect -f '{{.Driver}} {{.Scope}}' lan";
@@ -57,11 +58,12 @@ fn macvlan_tasks_are_reachable_on_host_network() {
     let (web, client) = (cluster.container("web", "w1"), cluster.container("client", "m1"));
     assert!(web.address().starts_with(&format!("{net}.19")), "{}", web.address());
     let hostname = web.run("hostname").ok();
-    eventually("over the hosts' network", || page(&client, "web"));
+    eventually("the task is reachable over the host network", || page(&client, "web"));
     assert_eq!(page(&client, "web"), Ok(hostname.clone()));
-    let outside = eventually("as any host of it does", || get(&web.address(), 80));
+    let outside =
+        eventually("the task is reachable from outside the cluster", || get(&web.address(), 80));
     assert_eq!(outside.trim_end(), hostname);
-    // The task's link is deleted. The daemon restores it, and so does the next daemon.
+    // Delete the task's link. The daemon must restore it, both before and after a restart.
     for restart in [false, true] {
         if restart {
             cluster.lab().stop("w1").unwrap();
@@ -69,7 +71,7 @@ fn macvlan_tasks_are_reachable_on_host_network() {
         }
         web.in_network(|| std::process::Command::new("ip").args(["link", "del", "eth0"]).status())
             .unwrap();
-        eventually("its link is there again", || match page(&client, "web") {
+        eventually("the link is restored", || match page(&client, "web") {
             Ok(actual) if actual == hostname => Ok(()),
             other => Err(format!("{other:?}")),
         });

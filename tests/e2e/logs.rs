@@ -1,4 +1,4 @@
-//! `service logs` works on any manager, for tasks on any node.
+//! `service logs` on any manager, for tasks on any node.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use support::{Cluster, eventually};
 
-/// How long a line may take.
+/// Maximum time to wait for a log line.
 const LINE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Ends a command that follows logs, also when the test fails.
+/// Log-following process that is killed on drop, including when the test fails.
 struct KillOnDrop(Child);
 
 impl Drop for KillOnDrop {
@@ -23,7 +23,7 @@ impl Drop for KillOnDrop {
 #[test]
 fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let cluster = Cluster::with_busybox(2, 1);
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mount = format!("type=bind,source={},target=/flag", dir.path().display());
     let script = "for i in 1 2 3; do echo $(hostname) line $i; done; echo oops >&2; \
          while [ ! -e /flag/go ]; do usleep 20000; done; echo more; exec sleep 1000";
@@ -44,21 +44,21 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
     assert_eq!(single_task.stdout.matches(" line ").count(), 3, "{single_task:#?}");
     let last = cluster.ctl("m2", &["service", "logs", "--raw", "--tail", "2", "s"]);
     let both = format!("{}{}", last.stdout, last.stderr);
-    assert_eq!(both.lines().count(), 6, "two lines of each of three tasks: {last:#?}");
+    assert_eq!(both.lines().count(), 6, "expected two lines from each of three tasks: {last:#?}");
     let stamped = cluster.ctl("m1", &["service", "logs", "--raw", "-t", "--tail", "2", "s"]).ok();
     let has_timestamp = |line: &str| line.starts_with("20") && line.contains("Z on-");
     assert!(stamped.lines().all(has_timestamp), "{stamped}");
 
-    // Only the last line is on stdout. The one before is on stderr.
+    // The last line so far was written to stderr, so stdout only receives new lines.
     let mut follow = cluster.ctl_command("m2", &["service", "logs", "-f", "--tail", "1", "s"]);
-    let child = follow.stdout(Stdio::piped()).spawn().expect("swarmctl starts");
+    let child = follow.stdout(Stdio::piped()).spawn().expect("failed to start swarmctl");
     let mut child = KillOnDrop(child);
-    std::fs::write(dir.path().join("go"), "").expect("writable");
+    std::fs::write(dir.path().join("go"), "").expect("failed to create flag file");
     let lines = BufReader::new(child.0.stdout.take().expect("piped")).lines();
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     for _ in 0..3 {
-        let line = receiver.recv_timeout(LINE_TIMEOUT).expect("a line of each task");
+        let line = receiver.recv_timeout(LINE_TIMEOUT).expect("each task should log a line");
         assert!(line.ends_with("| more"), "{line}");
     }
 }
@@ -78,14 +78,14 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
         let output = cluster.shell("m1", &format!("swarmctl service logs --raw {flags} s")).ok();
         output.lines().map(str::to_owned).collect::<Vec<_>>()
     };
-    eventually("both have said everything", || match logs("") {
+    eventually("both tasks have logged all lines", || match logs("") {
         lines if lines.len() == 4 => Ok(()),
         lines => Err(format!("{} lines", lines.len())),
     });
     let long = logs("--tail 2").iter().filter(|line| line.len() == LONG).count();
-    assert_eq!(long, 2, "a long line of each task");
+    assert_eq!(long, 2, "expected one long line per task");
     cluster.shell("m1", "swarmctl service update --force --update-monitor 1ms s").ok();
-    eventually("those that run have said everything", || match logs("--tail 1") {
+    eventually("the new tasks have logged all lines", || match logs("--tail 1") {
         lines if lines.len() == 2 && lines.iter().all(|line| line.starts_with("said by")) => Ok(()),
         lines => Err(format!("{lines:.80?}")),
     });

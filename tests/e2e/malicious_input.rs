@@ -1,11 +1,11 @@
-//! Malicious input does little harm: a senseless image, and connections without a request.
+//! Resilience to malicious input, such as invalid images and idle connections.
 
 use std::net::TcpStream;
 use std::process::Command;
 
 use support::{Cluster, Outcome, busybox, eventually};
 
-/// Makes the image `long:1` from busybox, with a file whose name has 100,000 letters.
+/// Script that derives the image `long:1` from busybox, with a 100,000-character file name.
 const LONG_NAME: &str = r#"
     cd "$1"; mkdir image; tar -xf "$2" -C image; chmod -R u+rwX image; cd image
     layer=$(ls | grep '^[0-9a-f]*[.]tar$'); config=$(ls | grep '^[0-9a-f]\{64\}[.]json$')
@@ -28,7 +28,7 @@ fn unpack_failure_is_brief_and_blocks_no_tasks() {
         .args([dir.path(), archive.as_path()])
         .output()
         .unwrap();
-    Outcome::from_output("make the image".into(), output).ok();
+    Outcome::from_output("create the image".into(), output).ok();
     let long = dir.path().join("long.tar");
     cluster.ctl("m1", &["image", "load", "-i", long.to_str().unwrap()]).ok();
     cluster.create("m1", &["--name", "long", "--restart-condition", "none", "long:1"]);
@@ -51,9 +51,9 @@ fn idle_connections_do_not_block_metrics_scrapes() {
         other => Err(other),
     };
     eventually("the port is open", scrape);
-    let connect = |_| TcpStream::connect((address.as_str(), 9323)).expect("a connection");
+    let connect = |_| TcpStream::connect((address.as_str(), 9323)).expect("failed to connect");
     let idle: Vec<TcpStream> = (0..200).map(connect).collect();
-    // Who is asked for a token has got in.
+    // A 401 response shows that the connection was accepted.
     assert_eq!(scrape(), Ok(()));
     drop(idle);
 }
@@ -62,7 +62,7 @@ fn idle_connections_do_not_block_metrics_scrapes() {
 fn manager_closes_idle_connections() {
     let cluster = Cluster::new(1, 0);
     let addr = cluster.address("m1");
-    // The input stays open, so this ends only when the manager closes the connection.
+    // Stdin remains open, so the command only exits when the manager closes the connection.
     let idle = format!(
         "cd $(mktemp -d); mkfifo input; exec 3<>input; rm -r $PWD; \
          timeout 40 openssl s_client -quiet -connect {addr}:2377 <&3 >&2 2>&1; echo ended $?"

@@ -1,11 +1,11 @@
-//! The group of managers: changes that would lose the quorum are refused with the numbers, managers with new addresses are
-//! found, a lost log is replaced, and commands are executed exactly once.
+//! Manager membership: changes that would lose quorum are rejected with the quorum calculation, managers are
+//! rediscovered after an address change, a lost Raft log is recovered, and commands are applied exactly once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::{Cluster, Outcome, eventually};
 
-/// `hostname manager-status` of every present and former manager.
+/// Returns `hostname manager-status` for every node that has a manager status.
 fn managers(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
@@ -13,9 +13,9 @@ fn managers(cluster: &Cluster, node: &str) -> Vec<String> {
     lines.filter(|line| line.contains(' ')).collect()
 }
 
-/// Waits until exactly this many managers are the leader or reachable, and none is unreachable.
+/// Waits until there are exactly `expected` managers, all of them leader or reachable.
 fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
-    eventually(&format!("{node} sees {expected} managers"), || {
+    eventually(&format!("{node} lists {expected} managers"), || {
         let actual = managers(cluster, node);
         let available =
             actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
@@ -25,14 +25,14 @@ fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
 }
 
 fn wait_unreachable(cluster: &Cluster, node: &str, down: &str) {
-    eventually(&format!("{node} sees that {down} does not answer"), || {
+    eventually(&format!("{node} reports {down} as unreachable"), || {
         let actual = managers(cluster, node);
         let unreachable = actual.contains(&format!("{down} Unreachable"));
         if unreachable { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
-/// The address of a manager, according to `node`.
+/// Returns the address of `manager` as reported by `node`.
 fn manager_address(cluster: &Cluster, node: &str, manager: &str) -> String {
     let format = "{{.ManagerStatus.Addr}}";
     cluster.ctl(node, &["node", "inspect", "--format", format, manager]).stdout.trim().to_owned()
@@ -44,7 +44,7 @@ const QUORUM_LOSS: &str =
 #[test]
 fn rejects_membership_changes_that_lose_quorum() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let names = ["m1", "m2", "m3"];
     let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
@@ -68,7 +68,7 @@ fn rejects_membership_changes_that_lose_quorum() {
     assert!(error.contains("after this 2 managers, quorum 2, reachable 2"), "{error}");
     assert_eq!(managers(&cluster, other), before);
 
-    // The dead manager can be removed, and then a living one: the last one has a quorum by itself.
+    // The dead manager can be demoted, and then a live one, because a single manager is a quorum.
     cluster.ctl(other, &["node", "demote", down]).ok();
     wait_managers(&cluster, &leader, 2);
     cluster.ctl(other, &["node", "demote", other]).ok();
@@ -81,7 +81,7 @@ fn rejects_membership_changes_that_lose_quorum() {
 #[test]
 fn demoted_manager_can_leave_immediately() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let other = if leader == "m3" { "m2" } else { "m3" };
     cluster.ctl(&leader, &["node", "demote", other]).ok();
     let error = cluster.ctl(&leader, &["node", "rm", other]).failure();
@@ -94,7 +94,7 @@ fn demoted_manager_can_leave_immediately() {
 #[test]
 fn forced_leave_reports_quorum_loss_and_missing_managers() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     let names = ["m1", "m2", "m3"];
     let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
@@ -128,7 +128,7 @@ fn concurrent_promotions_and_demotions_succeed() {
     };
     both("promote");
     wait_managers(&cluster, "m1", 3);
-    eventually("both serve", || {
+    eventually("both new managers serve requests", || {
         let served = ["w1", "w2"].map(|node| cluster.ctl(node, &["node", "ls"]).code);
         if served == [Some(0), Some(0)] { Ok(()) } else { Err(format!("{served:?}")) }
     });
@@ -141,12 +141,12 @@ fn concurrent_promotions_and_demotions_succeed() {
 fn manager_is_rediscovered_after_address_change() {
     let mut cluster = Cluster::new(3, 1);
     for round in 0..2 {
-        let node = cluster.leader("m1").expect("a leader");
+        let node = cluster.leader("m1").expect("cluster should have a leader");
         let node = if round == 0 { node } else { "m2".to_owned() };
         let address = cluster.move_host(&node);
         cluster.lab().start(&node).expect("start");
         for witness in ["m1", "m2", "m3"] {
-            eventually(&format!("{witness} knows where {node} is"), || {
+            eventually(&format!("{witness} has the new address of {node}"), || {
                 let actual = manager_address(&cluster, witness, &node);
                 if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
             });
@@ -154,7 +154,7 @@ fn manager_is_rediscovered_after_address_change() {
         wait_managers(&cluster, &node, 3);
         let name = format!("moved{round}");
         cluster.ctl(&node, &["config", "create", &name, "/etc/hostname"]).ok();
-        eventually("the worker was told", || {
+        eventually("the worker has the new address", || {
             let info = cluster.ctl("w1", &["info"]).stdout;
             if info.contains(&address) { Ok(()) } else { Err(info) }
         });
@@ -174,14 +174,17 @@ fn moved_managers_rediscover_each_other_through_worker() {
     }
     wait_managers(&cluster, "m3", 3);
     for (node, address) in ["m1", "m2", "m3"].iter().zip(&moved) {
-        eventually("the new address is written down", || {
+        eventually("the new address is stored", || {
             let actual = manager_address(&cluster, "m1", node);
             if actual.starts_with(&format!("{address}:")) { Ok(()) } else { Err(actual) }
         });
     }
     cluster.ctl("m2", &["service", "scale", "-d", "s=2"]).ok();
     cluster.wait_running("m2", "s", 2);
-    assert!(cluster.container_pids().is_superset(&before), "what ran goes on");
+    assert!(
+        cluster.container_pids().is_superset(&before),
+        "existing containers should keep running"
+    );
 }
 
 #[test]
@@ -193,7 +196,10 @@ fn moved_managers_recover_with_manual_addresses() {
     for node in ["m1", "m2", "m3"] {
         cluster.lab().start(node).expect("start");
     }
-    cluster.lab().wait_ready("m1", std::time::Duration::from_secs(60)).expect("m1 listens");
+    cluster
+        .lab()
+        .wait_ready("m1", std::time::Duration::from_secs(60))
+        .expect("m1 should become ready");
     let error = cluster.ctl("m1", &["config", "ls"]).failure();
     assert!(error.contains("this manager moved from"), "{error}");
     assert!(error.contains(&former) && error.contains("swarmctl cluster set-managers"), "{error}");
@@ -210,9 +216,9 @@ fn moved_managers_recover_with_manual_addresses() {
     assert_eq!(cluster.ctl("m3", &["config", "ls", "--format", "{{.Name}}"]).ok(), "kept");
 }
 
-/// Waits until this many managers are the leader or reachable.
+/// Waits until at least `expected` managers are leader or reachable.
 fn wait_managers_up(cluster: &Cluster, node: &str, expected: usize) {
-    eventually(&format!("{node} sees {expected} managers up"), || {
+    eventually(&format!("{node} lists {expected} available managers"), || {
         let actual = managers(cluster, node);
         let available =
             actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
@@ -227,9 +233,9 @@ fn manager_recovers_from_lost_raft_log() {
     for down in [leader.as_str(), "m2"] {
         cluster.lab().kill(down).expect("kill");
         let dir = cluster.state_dir(down).join("cluster/raft");
-        std::fs::remove_dir_all(&dir).expect("the log's folder");
+        std::fs::remove_dir_all(&dir).expect("failed to remove Raft directory");
         cluster.lab().start(down).expect("start");
-        eventually("it serves again", || {
+        eventually("the manager serves requests again", || {
             let output = cluster.ctl(down, &["node", "ls"]);
             if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
         });
@@ -244,22 +250,25 @@ fn spare_node_replaces_unreachable_manager() {
     let cluster = Cluster::new(3, 2);
     cluster.ctl("m1", &["node", "update", "--label-add", "swarm.spare-manager=true", "w2"]).ok();
     cluster.ctl("m1", &["update", "--spare-managers", "3", "--spare-after", "10s"]).ok();
-    let leader = cluster.leader("m1").expect("a leader");
-    let down = ["m1", "m2", "m3"].into_iter().find(|n| **n != *leader).expect("a follower");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
+    let down = ["m1", "m2", "m3"]
+        .into_iter()
+        .find(|n| **n != *leader)
+        .expect("cluster should have a follower");
     cluster.lab().kill(down).expect("kill");
     let role = |node: &str| {
         cluster.ctl(&leader, &["node", "inspect", "--format", "{{.Spec.Role}}", node]).ok()
     };
-    eventually("w2 is a manager in its place", || {
+    eventually("w2 has replaced the unreachable manager", || {
         let actual = managers(&cluster, &leader);
         let promoted = actual.contains(&"w2 Reachable".to_owned());
         let removed = !actual.iter().any(|m| m.starts_with(down));
         if promoted && removed && actual.len() == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
-    assert_eq!(role("w1"), "worker", "a node not set aside stays what it is");
-    // The host that was lost joins again as a worker.
+    assert_eq!(role("w1"), "worker", "a node without the spare label should remain a worker");
+    // The replaced manager rejoins as a worker.
     cluster.lab().start(down).expect("start");
-    eventually("it is a worker", || {
+    eventually("the former manager is a worker", || {
         let outcome = cluster.ctl(down, &["node", "ls"]);
         let worker = outcome.stderr.contains("this node is a worker");
         if worker { Ok(()) } else { Err(format!("{outcome:?}")) }
@@ -279,17 +288,17 @@ fn commands_apply_exactly_once_across_leader_kills() {
                     continue;
                 };
                 cluster.lab().kill(&leader).expect("kill");
-                eventually("another leads", || {
+                eventually("a new leader is elected", || {
                     let followers = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
                     let mut actual = followers.map(|m| cluster.leader(m));
                     let next =
                         actual.find(|actual| actual.as_ref().is_ok_and(|now| *now != leader));
                     next.unwrap_or_else(|| Err("no leader".into()))
                 });
-                // A service manager would also restart the daemon.
+                // Restart the daemon, as a service manager would.
                 cluster.lab().start(&leader).expect("start");
                 killed += 1;
-                // It waits until there is another leader and the former one is back.
+                // Wait for the former leader to rejoin before the next kill.
                 wait_managers_up(&cluster, "m1", 3);
             }
             killed
@@ -303,14 +312,19 @@ fn commands_apply_exactly_once_across_leader_kills() {
             .collect();
         let results: Vec<_> = loops.into_iter().map(|l| l.join()).collect();
         done.store(true, Ordering::Relaxed);
-        let killed = killer.join().expect("the killer");
-        assert!(killed >= 3, "{killed} leaders were killed");
+        let killed = killer.join().expect("killer thread panicked");
+        assert!(killed >= 3, "only {killed} leaders were killed");
         assert!(results.iter().all(Result::is_ok));
     });
-    assert_eq!(cluster.ctl("m1", &["service", "ls", "-q"]).ok(), "", "all were removed");
+    assert_eq!(
+        cluster.ctl("m1", &["service", "ls", "-q"]).ok(),
+        "",
+        "all services should have been removed"
+    );
 }
 
-/// Runs a command on `node` as soon as its daemon accepts connections. A command that finds no daemon changes nothing.
+/// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe because such attempts have
+/// no effect.
 fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     eventually(&format!("{node} is up"), || {
         let outcome = cluster.ctl(node, args);
@@ -319,7 +333,7 @@ fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     })
 }
 
-/// Creates, updates and removes a service. If one of these commands was executed twice or not at all, one of them would fail.
+/// Creates, updates and removes a service. The assertions fail if a command is lost or applied twice.
 fn create_update_remove(cluster: &Cluster, node: &str, n: usize) {
     let name = format!("{node}-{n}");
     let flags = ["service", "create", "-d", "--no-resolve-image", "--replicas", "0", "--name"];

@@ -1,5 +1,4 @@
-//! The routing mesh and virtual addresses: tasks see the addresses of clients, ports are open where they should be, connections
-//! last, and none is lost when tasks stop.
+//! Routing mesh and VIPs: client address preservation, port scoping, idle timeouts, and connection draining when tasks stop.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -8,12 +7,12 @@ use std::time::Duration;
 
 use support::{Cluster, Container, eventually, get};
 
-/// The client's own address and the one that the server saw, or the error.
+/// The client's local address and the source address observed by the server, or an error.
 type ProbeResult = Result<(IpAddr, String), String>;
 
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves in a container until the test ends. Connections and datagrams are answered with the client's address.
+/// Runs TCP and UDP servers in a container until the test exits. Both reply with the client's address.
 fn serve_peer_address(container: &Container, tcp: u16, udp: u16) {
     let (listener, socket) = container.in_network(|| {
         let listener = TcpListener::bind(("0.0.0.0", tcp)).unwrap();
@@ -74,11 +73,11 @@ fn client_address_is_preserved_through_any_node() {
                 if local.to_string() == observed {
                     Ok(())
                 } else {
-                    Err(format!("{local} seen as {observed}"))
+                    Err(format!("client {local} was observed as {observed}"))
                 }
             };
             eventually(&format!("port {port} of {node}"), || check(probe));
-            // One client is on the node itself, and one on another node.
+            // Test from the node itself and from another node.
             for from in [node, if node == "m1" { "w2" } else { "m1" }] {
                 let result = cluster.lab().in_network(from, || check(probe)).unwrap();
                 assert_eq!(result, Ok(()), "port {port} of {node} from {from}");
@@ -100,22 +99,24 @@ fn ports_respect_bind_address_and_local_mode() {
         cluster.lab().in_network(node, || get(address, port)).map_err(|e| e.to_string())?
     };
     for node in ["m1", "w1"] {
-        eventually(&format!("the loopback of {node}"), || local(node, "127.0.0.1", 8091));
+        eventually(&format!("the loopback address of {node} responds"), || {
+            local(node, "127.0.0.1", 8091)
+        });
         get(&cluster.address(node), 8091).unwrap_err();
         local(node, &cluster.address(node), 8091).unwrap_err();
     }
-    eventually("the task's node", || get(&cluster.address("w1"), 8092));
+    eventually("the task's node responds", || get(&cluster.address("w1"), 8092));
     get(&cluster.address("m1"), 8092).unwrap_err();
     let ports = cluster.shell("m1", "swarmctl service ls --format '{{.Ports}}'").ok();
     assert_eq!(ports, "*:8092->80/tcp, 127.0.0.1:8091->80/tcp");
     let output = cluster.shell("m1", "swarmctl service inspect --pretty web").ok();
     assert!(output.contains("127.0.0.1:8091 -> 80/tcp (ingress)"), "{output}");
     assert!(output.contains("8092 -> 80/tcp (local)"), "{output}");
-    // The same port of another address belongs to another service.
+    // A different service can publish the same port on another address.
     let m1_address = cluster.address("m1");
     cluster.create_web("other", &format!("--publish {m1_address}:8091:80 {on_w1}"));
     cluster.wait_running("m1", "other", 1);
-    eventually("the other service", || get(&m1_address, 8091));
+    eventually("the other service responds", || get(&m1_address, 8091));
     local("m1", "127.0.0.1", 8091).unwrap();
     let create = "swarmctl service create -d --name third --publish";
     let conflict = cluster.shell("m1", &format!("{create} 8091:80 busybox sleep 1")).failure();
@@ -153,7 +154,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
     let virtual_address = client.resolve("db").unwrap().pop_first().unwrap();
     let reset = |address: &str, port: u16| {
         let mut stream = TcpStream::connect((address, port)).map_err(|e| e.to_string())?;
-        // The connection is idle until something is read.
+        // The read blocks until its timeout, which keeps the connection idle.
         stream.set_read_timeout(Some(Duration::from_millis(2500))).unwrap();
         let timeout = stream.read(&mut [0]).unwrap_err();
         assert_eq!(timeout.kind(), ErrorKind::WouldBlock, "{timeout}");
@@ -163,8 +164,12 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
             other => Err(format!("{other:?}")),
         }
     };
-    eventually("in the network", || client.in_network(|| reset(&virtual_address, 80)));
-    eventually("from outside", || reset(&cluster.address("m1"), 8093));
+    eventually("the idle connection to the VIP is reset", || {
+        client.in_network(|| reset(&virtual_address, 80))
+    });
+    eventually("the idle connection to the published port is reset", || {
+        reset(&cluster.address("m1"), 8093)
+    });
     let output = cluster.shell("m1", "swarmctl service inspect --pretty db").ok();
     assert!(output.contains("source-hash") && output.contains("1s"), "{output}");
     cluster.shell("m1", "swarmctl service update -q --idle-timeout 0s db").ok();
@@ -208,11 +213,11 @@ fn udp_flow_fails_over_to_running_task() {
         let length = socket.recv(&mut buffer).map_err(|e| e.to_string())?;
         String::from_utf8_lossy(&buffer[..length]).parse::<usize>().map_err(|e| e.to_string())
     };
-    let first = eventually("an answer", probe);
-    assert_eq!(probe(), Ok(first), "one client, one task");
+    let first = eventually("a task responds", probe);
+    assert_eq!(probe(), Ok(first), "a flow should stick to one task");
     let pid = nix::unistd::Pid::from_raw(servers[first].pid.try_into().unwrap());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-    eventually("the other task", || match probe()? {
+    eventually("the other task responds", || match probe()? {
         other if other != first => Ok(()),
         same => Err(format!("still {same}")),
     });
@@ -224,11 +229,11 @@ fn tasks_are_drained_before_being_killed() {
     let health = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 200ms";
     let flags = "--publish 8095:80 --replicas 3 --update-order start-first --update-monitor 1ms \
                  --update-parallelism 0";
-    // The stop signal of this service is KILL, so connections to a stopping task would be lost.
+    // The stop signal is KILL, so any connection still routed to a stopping task would fail.
     cluster.create_web("web", &format!("{flags} {health}"));
     cluster.wait_running("m1", "web", 3);
     let addresses = ["m1", "w1", "w2"].map(|node| cluster.address(node));
-    eventually("every node answers", || {
+    eventually("every node responds", || {
         addresses.iter().try_for_each(|address| get(address, 8095).map(drop))
     });
     let stop = AtomicBool::new(false);

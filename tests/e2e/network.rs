@@ -1,4 +1,4 @@
-//! Overlay networks: which containers reach each other, and how networks are made and removed on nodes.
+//! Overlay networks: container connectivity and isolation, and network setup and teardown on nodes.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use support::{Cluster, Container, eventually, get};
 
-/// Fetches the page that `address` serves from inside of a container.
+/// Fetches the page at `address` from inside a container.
 pub fn page(from: &Container, address: &str) -> Result<String, String> {
     from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
-/// A cluster of a manager and a worker with the network `net`, a web service on the worker, and idle tasks on the manager.
+/// Starts a manager and a worker with the network `net`, a web service on the worker, and an idle client on the manager.
 fn client_server_cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -28,7 +28,7 @@ fn large_payloads_round_trip_across_nodes() {
     let cluster = client_server_cluster();
     let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
     let hostname = web.run("hostname").ok();
-    eventually("the page comes from the other node", || page(&client, &web.address()));
+    eventually("the remote task serves its page", || page(&client, &web.address()));
     assert_eq!(page(&client, &web.address()), Ok(hostname));
     let listener = web.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     let echo = std::thread::spawn(move || {
@@ -46,8 +46,12 @@ fn large_payloads_round_trip_across_nodes() {
     let mut received = vec![0; sent.len()];
     reader.read_exact(&mut received).unwrap();
     writer.join().unwrap();
-    assert!(received == sent, "the same bytes come back");
-    assert_eq!(echo.join().unwrap().ip().to_string(), client.address(), "the client's own address");
+    assert!(received == sent, "the echoed data should match");
+    assert_eq!(
+        echo.join().unwrap().ip().to_string(),
+        client.address(),
+        "the client address should be preserved"
+    );
 }
 
 #[test]
@@ -64,14 +68,14 @@ fn vip_balances_across_tasks_on_all_nodes() {
     for node in ["m1", "w1"] {
         let client = cluster.container("client", node);
         let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
-        eventually(&format!("all tasks answer on {node}"), || {
+        eventually(&format!("all tasks respond to the client on {node}"), || {
             let pages: Result<BTreeSet<String>, String> =
                 (0..30).map(|_| page(&client, &virtual_address)).collect();
             let pages = pages?;
             if pages == names { Ok(()) } else { Err(format!("{pages:?} of {names:?}")) }
         });
     }
-    // A task also reaches its own service, and itself by that.
+    // A task can reach its own service, including itself (hairpin).
     let web = cluster.container("web", "m1");
     let virtual_address = web.resolve("web").unwrap().pop_first().unwrap();
     let pages: BTreeSet<String> = (0..30).map(|_| page(&web, &virtual_address).unwrap()).collect();
@@ -89,13 +93,13 @@ fn udp_round_trips_through_vip() {
     let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
     client_socket.connect(format!("{virtual_address}:5000")).unwrap();
     let mut buffer = [0; 16];
-    // Datagrams may be lost, so several are sent.
-    eventually("an answer comes back", || {
+    // Retry, because datagrams may be lost.
+    eventually("a reply arrives", || {
         client_socket.send(b"ask").map_err(|e| e.to_string())?;
         let (length, from) = server.recv_from(&mut buffer).map_err(|e| e.to_string())?;
         assert_eq!(from.ip().to_string(), client.address());
         server.send_to(&buffer[..length], from).map_err(|e| e.to_string())?;
-        // The socket is connected, so it receives only replies from the virtual address.
+        // The socket is connected, so it only accepts replies from the VIP.
         client_socket.recv(&mut buffer).map_err(|e| e.to_string())
     });
     assert_eq!(&buffer[..3], b"ask");
@@ -116,15 +120,15 @@ fn networks_are_isolated_and_services_can_join_several() {
     let (front_server, back_server) =
         (cluster.container("front", "w1"), cluster.container("back", "w1"));
     for target in [&front_server, &back_server] {
-        eventually("both networks are reached", || page(&both, &target.address()));
+        eventually("both networks are reachable", || page(&both, &target.address()));
     }
     for service in ["front", "back"] {
         let address = both.resolve(service).unwrap().pop_first().unwrap();
-        assert!(page(&both, &address).is_ok(), "{service} by its virtual address");
+        assert!(page(&both, &address).is_ok(), "{service} should be reachable through its VIP");
     }
     assert_eq!(both.addresses().len(), 2);
-    eventually("its own network is reached", || page(&outer, &front_server.address()));
-    // This is tried on the same node and across nodes, with a server that listens.
+    eventually("the attached network is reachable", || page(&outer, &front_server.address()));
+    // Check isolation across nodes and on the same node. `back` has a listening server.
     for target in [back_server.address(), both.addresses()[1].clone()] {
         let probe = format!("nc -w 2 {target} 80 </dev/null");
         assert_ne!(outer.run(&probe).code, Some(0), "{target}");
@@ -187,8 +191,8 @@ fn host_network_task_shares_node_addresses() {
     for node in ["m1", "w1"] {
         let container = cluster.container("host", node);
         assert!(container.addresses().contains(&cluster.address(node)), "{container:?}");
-        let page = eventually("the node serves it", || get(&cluster.address(node), 80));
-        assert_eq!(page.trim_end(), node, "its hostname is the node's as well");
+        let page = eventually("the node serves the page", || get(&cluster.address(node), 80));
+        assert_eq!(page.trim_end(), node, "the task should share the node's hostname");
     }
 }
 
@@ -205,7 +209,7 @@ fn network_is_created_lazily_and_protected_while_used() {
     assert_eq!(cluster.shell("m1", &line).ok(), "net overlay swarm true b");
     let output = cluster.shell("m1", "swarmctl network ls").ok();
     assert!(output.contains("net ") && output.contains("ingress"), "{output}");
-    assert!(!artifacts("m1").contains(&id), "made only where a task needs it");
+    assert!(!artifacts("m1").contains(&id), "the network should only exist on nodes with tasks");
     cluster.create_idle("user", "--network net --constraint node.hostname==w1");
     cluster.wait_running("m1", "user", 1);
     assert!(artifacts("w1").contains(&id), "{}", artifacts("w1"));
@@ -215,7 +219,7 @@ fn network_is_created_lazily_and_protected_while_used() {
     let error = cluster.shell("m1", "swarmctl network rm host").failure();
     assert!(error.contains("host is a pre-defined network"), "{error}");
     cluster.shell("m1", "swarmctl service rm user").ok();
-    eventually("the last task takes the network with it", || {
+    eventually("the network is torn down after its last task", || {
         let remaining = artifacts("w1");
         if remaining.contains(&id) { Err(remaining) } else { Ok(()) }
     });

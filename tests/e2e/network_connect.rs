@@ -1,4 +1,4 @@
-//! Running tasks are connected to networks and disconnected from them.
+//! Connecting running tasks to networks and disconnecting them.
 
 use std::net::TcpListener;
 
@@ -6,7 +6,7 @@ use support::{Cluster, Container, eventually};
 
 use crate::network;
 
-/// Fetches the page that `name` serves from inside of a container.
+/// Resolves `name` and fetches its page from inside a container.
 fn page(from: &Container, name: &str) -> Result<String, String> {
     let address = from.resolve(name)?.pop_first().ok_or("no address")?;
     network::page(from, &address)
@@ -26,12 +26,12 @@ fn connect_and_disconnect_survive_daemon_restart() {
     }
     let (probe, web) = (cluster.container("probe", "m1"), cluster.container("web", "w1"));
     assert!(probe.resolve("web").is_err());
-    // The container is connected when the command returns.
+    // The command returns only after the container is connected.
     ctl("network connect --alias visitor lab probe.1").ok();
     let hostname = web.run("hostname").ok();
     assert_eq!(page(&probe, "web").unwrap(), hostname);
     let address = probe.addresses().pop().unwrap();
-    eventually("the other node knows its names", || {
+    eventually("the other node resolves the task's names", || {
         let both = [web.resolve("visitor")?, web.resolve("probe")?];
         let expected = [address.clone()].into();
         both.iter().all(|resolved| *resolved == expected).then_some(()).ok_or(format!("{both:?}"))
@@ -41,7 +41,7 @@ fn connect_and_disconnect_survive_daemon_restart() {
     drop((listener, stream));
     let error = ctl("network rm lab").failure();
     assert!(error.contains("in use"), "{error}");
-    // A container that had no network of the cluster keeps its default route.
+    // A container that had no cluster network keeps its default route.
     ctl("network connect lab alone.1").ok();
     let alone = cluster.container("alone", "m1");
     assert_eq!(page(&alone, "web").unwrap(), hostname);
@@ -50,19 +50,19 @@ fn connect_and_disconnect_survive_daemon_restart() {
     let daemon = cluster.process("m1", "swarmd").unwrap();
     cluster.lab().kill("m1").unwrap();
     cluster.lab().start("m1").unwrap();
-    eventually("another daemon runs", || match cluster.process("m1", "swarmd")? {
+    eventually("the daemon has restarted", || match cluster.process("m1", "swarmd")? {
         pid if pid != daemon => Ok(()),
         pid => Err(format!("still {pid}")),
     });
     assert_eq!(page(&probe, "web").unwrap(), hostname);
-    eventually("the manager is back", || {
-        // An earlier attempt may have succeeded without an answer.
+    eventually("the manager is available again", || {
+        // An earlier attempt may have succeeded even though its response was lost.
         let outcome = ctl("network disconnect --force lab probe.1");
         if outcome.stderr.is_empty() { Ok(()) } else { Err(outcome.stderr) }
     });
     assert!(probe.resolve("web").is_err());
     assert_eq!(probe.addresses().len(), 1);
-    eventually("the other node has forgotten it", || match web.resolve("visitor") {
+    eventually("the other node no longer resolves the alias", || match web.resolve("visitor") {
         Err(_) => Ok(()),
         Ok(resolved) => Err(format!("{resolved:?}")),
     });

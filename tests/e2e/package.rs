@@ -1,4 +1,4 @@
-//! The Debian package is installed on a host, upgraded while containers run, and removed.
+//! Installing the Debian package, upgrading it while containers run, and removing it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,24 +6,25 @@ use std::process::Command;
 use support::{Cluster, Outcome, binary, eventually};
 use tempfile::TempDir;
 
-/// A folder that dpkg uses as the root of a system.
+/// Temporary directory that dpkg uses as the filesystem root.
 struct Root(TempDir);
 
 impl Root {
     fn new() -> Self {
-        let root = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
+        let root = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
+            .expect("failed to create temp directory");
         let database = root.path().join("var/lib/dpkg");
         for dir in ["info", "updates", "triggers"] {
-            std::fs::create_dir_all(database.join(dir)).expect("writable");
+            std::fs::create_dir_all(database.join(dir)).expect("failed to create dpkg directory");
         }
-        std::fs::write(database.join("status"), "").expect("writable");
+        std::fs::write(database.join("status"), "").expect("failed to create dpkg status file");
         Self(root)
     }
 
     fn dpkg(&self, args: &[&str]) -> String {
         let mut dpkg = Command::new("dpkg");
         dpkg.arg("--root").arg(self.0.path());
-        // The folder has no system in which dpkg could run scripts or check dependencies.
+        // The directory contains no system that dpkg could chroot into or check dependencies against.
         dpkg.args(["--force-script-chrootless", "--force-depends"]).args(args);
         Outcome::run(&mut dpkg).ok()
     }
@@ -33,7 +34,7 @@ impl Root {
     }
 }
 
-/// Copies the programs under test without their symbols, which would take long to compress.
+/// Copies the binaries under test without symbols, which would be slow to compress.
 fn copy_stripped(dir: &Path) {
     for name in
         ["swarmctl", "swarmd", "swarmd-dns", "swarmd-shim", "swarmd-sockets", "swarmd-wireguard"]
@@ -45,20 +46,23 @@ fn copy_stripped(dir: &Path) {
 
 #[test]
 fn package_upgrade_and_removal_keep_containers_running() {
-    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
+    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
+        .expect("failed to create temp directory");
     copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
     package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());
     Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
-    let files = std::fs::read_dir(staging.path().join("out")).expect("packages").flatten();
+    let files = std::fs::read_dir(staging.path().join("out"))
+        .expect("failed to read output directory")
+        .flatten();
     let deb =
         files.map(|file| file.path()).find(|path| path.extension().is_some_and(|e| e == "deb"));
-    let deb = deb.expect("a Debian package").display().to_string();
+    let deb = deb.expect("a Debian package should have been built").display().to_string();
 
     let host = Root::new();
     host.dpkg(&["--install", &deb]);
     let unit = std::fs::read_to_string(host.path("usr/lib/systemd/system/swarmd.service"));
-    assert!(unit.expect("a unit").contains("ExecStart=/usr/bin/swarmd"));
+    assert!(unit.expect("failed to read unit file").contains("ExecStart=/usr/bin/swarmd"));
     assert!(host.path("usr/share/man/man1/swarmctl-service-create.1").exists());
     assert!(host.path("usr/share/bash-completion/completions/swarmctl").exists());
 
@@ -69,22 +73,23 @@ fn package_upgrade_and_removal_keep_containers_running() {
     host.dpkg(&["--install", &deb]);
     cluster.lab_command("kill", &["m1"]).ok();
     cluster.lab_command("start", &["m1"]).ok();
-    eventually("the new daemon has found the task", || {
+    eventually("the new daemon has adopted the task", || {
         let output = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]);
         if output.stdout.trim() == "1/1" { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    assert_eq!(cluster.shims(), shims, "the container is the same");
+    assert_eq!(cluster.shims(), shims, "the container should not have restarted");
 
-    std::fs::create_dir_all(host.path("var/lib/swarmd")).expect("writable");
+    std::fs::create_dir_all(host.path("var/lib/swarmd")).expect("failed to create state directory");
     let output = host.dpkg(&["--remove", "swarmd"]);
     assert!(output.contains("containers go on running"), "{output}");
     assert!(!host.path("usr/bin/swarmd").exists() && host.path("var/lib/swarmd").exists());
-    assert_eq!(cluster.shims(), shims, "the container goes on");
+    assert_eq!(cluster.shims(), shims, "the container should keep running");
 }
 
 #[test]
 fn archive_installs_under_custom_prefix() {
-    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("a folder");
+    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
+        .expect("failed to create temp directory");
     copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
     package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());

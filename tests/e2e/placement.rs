@@ -1,4 +1,4 @@
-//! Questions about placement: why a task is on its node, and what a change would do. The change then does the same.
+//! Placement explanations and dry runs. Applying a change must match its dry run.
 
 use std::collections::BTreeSet;
 

@@ -1,15 +1,20 @@
-//! Images for several platforms: built, named, pushed and pulled as one.
+//! Building, tagging, pushing and pulling multi-platform images.
 
 use serde_json::Value;
 use support::{Cluster, find_tool};
 use tempfile::TempDir;
 
-/// The architectures that an index lists.
+/// Returns the architectures listed in an image index.
 fn architectures(index: &str) -> Vec<String> {
     let index: Value = serde_json::from_str(index).expect(index);
-    let manifests = index["manifests"].as_array().expect("an index").iter();
+    let manifests = index["manifests"].as_array().expect("index should have manifests").iter();
     manifests
-        .map(|manifest| manifest["platform"]["architecture"].as_str().expect("one").to_owned())
+        .map(|manifest| {
+            manifest["platform"]["architecture"]
+                .as_str()
+                .expect("manifest should have an architecture")
+                .to_owned()
+        })
         .collect()
 }
 
@@ -20,7 +25,7 @@ fn multi_platform_build_pushes_image_index() {
     }
     let cluster = Cluster::with_busybox(2, 0);
     cluster.ctl("m1", &["registry", "create"]).ok();
-    let dir = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("failed to create temp directory");
     let path = dir.path().display().to_string();
     let write = |text: &str| std::fs::write(dir.path().join("Dockerfile"), text).unwrap();
     write("FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /\nLABEL for=$TARGETARCH\n");
@@ -32,7 +37,7 @@ fn multi_platform_build_pushes_image_index() {
     let image = "localhost:5000/tools/files:1";
     let inspect = |node: &str, name: &str| cluster.ctl(node, &["manifest", "inspect", name]).ok();
     assert_eq!(architectures(&inspect("m1", image)), ["amd64", "arm64"]);
-    // The other manager does not have it, and queries the registry.
+    // The other manager does not have the image, so it queries the registry.
     assert_eq!(inspect("m2", image), inspect("m1", image));
     let label = |node: &str| {
         let format = "{{.Architecture}} {{.Config.Labels.for}}";
@@ -57,10 +62,10 @@ fn multi_platform_build_pushes_image_index() {
 #[test]
 fn foreign_platform_run_step_requires_emulator() {
     let cluster = Cluster::with_busybox(1, 0);
-    let dir = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("failed to create temp directory");
     let path = dir.path().display().to_string();
     std::fs::write(dir.path().join("Dockerfile"), "FROM scratch\nRUN [\"/x\"]\n").unwrap();
-    // Nobody has an emulator for it.
+    // No emulator exists for this platform.
     let error = cluster.ctl("m1", &["build", "--platform", "linux/none", &path]).failure();
     assert!(error.contains("cannot run commands for linux/none"), "{error}");
     assert!(error.contains("qemu-user-static"), "{error}");

@@ -1,4 +1,4 @@
-//! `port-forward` leads from this machine into containers, on whatever node they are and published or not.
+//! `port-forward` connects local ports to containers on any node, whether or not their ports are published.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -6,12 +6,12 @@ use std::process::{Child, Stdio};
 
 use support::{Cluster, eventually, get};
 
-/// Connections that are open at the same time.
+/// Number of concurrent connections.
 const CONNECTIONS: usize = 40;
-/// Bytes that each of them carries there and back.
+/// Bytes echoed on each connection.
 const PAYLOAD_SIZE: usize = 200_000;
 
-/// A command that goes on until this is dropped, and the port of this machine that it has said first.
+/// A running `port-forward` command and the local port it reported. The command is killed on drop.
 struct Forward {
     command: Child,
     port: u16,
@@ -22,16 +22,16 @@ impl Forward {
         let ports = format!("0:{port}");
         let mut command = cluster.ctl_command("m1", &["port-forward", target, &ports]);
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut command = command.expect("swarmctl starts");
+        let mut command = command.expect("failed to start swarmctl");
         let mut line = String::new();
         let stdout = command.stdout.as_mut().expect("piped");
-        BufReader::new(stdout).read_line(&mut line).expect("a line");
+        BufReader::new(stdout).read_line(&mut line).expect("failed to read stdout");
         let address = line.split(' ').next().unwrap_or_default();
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
         Self { port: port.unwrap_or_else(|| panic!("{line:?}")), command }
     }
 
-    /// The hostname of the container that answers.
+    /// Returns the hostname of the responding container.
     fn hostname(&self) -> Result<String, String> {
         get("127.0.0.1", self.port)
     }
@@ -51,25 +51,25 @@ fn forwards_to_task_and_fails_over() {
     cluster.wait_running("m1", "web", 2);
     let (service, second) =
         (Forward::start(&cluster, "web", 80), Forward::start(&cluster, "web.2", 80));
-    let first = eventually("the service answers", || service.hostname());
-    let other = eventually("its second task answers", || second.hostname());
+    let first = eventually("the service responds", || service.hostname());
+    let other = eventually("the second task responds", || second.hostname());
     assert_ne!(first, other);
-    assert_eq!(service.hostname(), Ok(first.clone()), "it stays with a task");
+    assert_eq!(service.hostname(), Ok(first.clone()), "forwarding should stick to one task");
     cluster.ctl("m1", &["kill", "web.1"]).ok();
-    eventually("another task answers", || match service.hostname() {
+    eventually("another task responds", || match service.hostname() {
         Ok(response) if response != first => Ok(()),
         response => Err(format!("{response:?}")),
     });
-    eventually("it is known who got in", || {
+    eventually("the access is recorded in the audit log", || {
         let events = cluster.ctl("m1", &["audit"]).ok();
         if events.contains("port_forward") { Ok(()) } else { Err(events) }
     });
 
     let mut closed = Forward::start(&cluster, "web", 81);
-    closed.hostname().expect_err("nothing listens there");
+    closed.hostname().expect_err("port 81 should have no listener");
     let mut line = String::new();
     let stderr = closed.command.stderr.as_mut().expect("piped");
-    BufReader::new(stderr).read_line(&mut line).expect("a line");
+    BufReader::new(stderr).read_line(&mut line).expect("failed to read stderr");
     assert!(line.starts_with("error: nothing answers on port 81 of container web."), "{line}");
 
     let expect_error =
@@ -89,7 +89,7 @@ fn forwards_to_task_and_fails_over() {
 fn forwards_concurrent_connections_with_half_close() {
     let cluster = Cluster::with_busybox(1, 1);
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];
-    // Each connection has a `cat` of its own, which ends with its input.
+    // Each connection gets its own `cat`, which exits at the end of its input.
     cluster.create("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
     cluster.wait_running("m1", "echo", 1);
     let forward = Forward::start(&cluster, "echo", 7);
@@ -102,10 +102,10 @@ fn forwards_concurrent_connections_with_half_close() {
         });
         let mut response = Vec::new();
         stream.read_to_end(&mut response)?;
-        writer.join().expect("no panic")?;
+        writer.join().expect("writer thread panicked")?;
         Ok(response)
     };
-    eventually("it listens", || match send(b'x') {
+    eventually("the echo server is listening", || match send(b'x') {
         Ok(response) if response.len() == PAYLOAD_SIZE => Ok(()),
         response => Err(format!("{:?}", response.map(|bytes| bytes.len()))),
     });
@@ -113,8 +113,8 @@ fn forwards_concurrent_connections_with_half_close() {
         let handles =
             (0..CONNECTIONS).map(|number| scope.spawn(move || (number, send(number as u8))));
         for handle in handles.collect::<Vec<_>>() {
-            let (number, response) = handle.join().expect("no panic");
-            let response = response.expect("an answer");
+            let (number, response) = handle.join().expect("client thread panicked");
+            let response = response.expect("echo request failed");
             let is_intact = response.iter().all(|byte| usize::from(*byte) == number);
             assert!(
                 is_intact && response.len() == PAYLOAD_SIZE,

@@ -1,4 +1,4 @@
-//! Images in a registry with a certificate of its own authority and with a login.
+//! Images in a registry that uses its own CA and requires authentication.
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -11,33 +11,40 @@ use support::{AuthRegistry, Cluster, Outcome, Registry, busybox};
 
 const PASSWORD: &str = "pass";
 
-/// Runs `swarmctl` on m1 with the user's credentials in `home`, and with `input` on standard input.
+/// Runs `swarmctl` on m1 with the credentials in `home` and `input` as standard input.
 fn ctl(cluster: &Cluster, home: &Path, args: &[&str], input: &str) -> Outcome {
     let mut command = cluster.ctl_command("m1", args);
     command.env("DOCKER_CONFIG", home).stdin(Stdio::piped());
-    let mut child =
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("swarmctl starts");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
-    Outcome::from_output(format!("{args:?}"), child.wait_with_output().expect("it ends"))
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("failed to start swarmctl");
+    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("failed to write input");
+    Outcome::from_output(
+        format!("{args:?}"),
+        child.wait_with_output().expect("failed to wait for swarmctl"),
+    )
 }
 
-/// Makes all nodes trust the registry's certificate.
+/// Installs the registry's certificate so that all nodes trust it.
 fn trust(certificates: &Path, secured: &AuthRegistry) {
     let dir = certificates.join(&secured.registry);
-    std::fs::create_dir_all(&dir).expect("a folder");
-    std::fs::write(dir.join("own.crt"), &secured.certificate_pem).expect("writable");
+    std::fs::create_dir_all(&dir).expect("failed to create certificate directory");
+    std::fs::write(dir.join("own.crt"), &secured.certificate_pem)
+        .expect("failed to write certificate");
 }
 
 #[test]
 fn private_images_run_everywhere_without_exposing_credentials() {
-    let certificates = tempfile::tempdir().expect("a folder");
+    let certificates = tempfile::tempdir().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 2, &flags);
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
     let secured = registry.with_auth();
     registry.push(&busybox(), "team/app", "1");
     let image = format!("{}/team/app:1", secured.registry);
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("failed to create temp directory");
     let home = home.path();
     let login = ["login", "-u", "user", "--password-stdin", &secured.registry];
 
@@ -50,9 +57,9 @@ fn private_images_run_everywhere_without_exposing_credentials() {
     trust(certificates.path(), &secured);
     let error = ctl(&cluster, home, &login, "wrong").failure();
     assert!(error.contains("refuses the user name or password"), "{error}");
-    assert!(!home.join("config.json").exists(), "a refused login is not kept");
+    assert!(!home.join("config.json").exists(), "rejected credentials should not be saved");
 
-    // Without a login, the error of the task says so.
+    // Without credentials, the task error suggests `--with-registry-auth`.
     let lost = ["--name", "lost", "--restart-condition", "none", "-d", &image, "true"];
     cluster.ctl("m1", &[&["service", "create"][..], &lost].concat()).ok();
     cluster.wait_error("m1", "lost", "--with-registry-auth");
@@ -64,9 +71,11 @@ fn private_images_run_everywhere_without_exposing_credentials() {
         let login = json!({
             "username": "user", "password": password, "serveraddress": secured.registry,
         });
-        assert_eq!(docker.post("/auth", &login).expect("an answer").status, status);
+        assert_eq!(docker.post("/auth", &login).expect("request failed").status, status);
     }
-    let mode = std::fs::metadata(home.join("config.json")).expect("it is kept").permissions();
+    let mode = std::fs::metadata(home.join("config.json"))
+        .expect("credentials should be saved")
+        .permissions();
     assert_eq!(mode.mode() & 0o777, 0o600);
     let create = ["service", "create", "--name", "app", "--mode", "global", "-d"];
     let create = [&create[..], &["--with-registry-auth", &image, "sleep", "1000"]].concat();

@@ -1,4 +1,4 @@
-//! Published ports with the PROXY protocol, which tells a service the addresses of its clients.
+//! Published ports with the PROXY protocol, which passes client addresses to the service.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT: u16 = 8094;
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 
-/// Echoes bytes on port 80 of a container until the test ends.
+/// Runs an echo server on port 80 of a container until the test exits.
 fn echo(container: &Container) {
     let listener = container.in_network(|| TcpListener::bind("0.0.0.0:80")).unwrap();
     std::thread::spawn(move || {
@@ -28,7 +28,7 @@ fn connect(address: &str, port: u16) -> Result<TcpStream, String> {
     Ok(stream)
 }
 
-/// Sends a text and closes the sending direction. Returns everything that is received.
+/// Sends `payload`, shuts down the write half and returns the complete response.
 fn exchange(mut stream: &TcpStream, payload: &[u8]) -> Result<Vec<u8>, String> {
     let mut response = Vec::new();
     let result = stream.write_all(payload).and_then(|()| stream.shutdown(Shutdown::Write));
@@ -42,7 +42,7 @@ fn header(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     [SIGNATURE, &addresses, &ports].concat()
 }
 
-/// The published port of an echo service, after a first request was answered.
+/// Sends one request to the echo service's published port and checks for a PROXY header.
 fn probe(address: &str) -> Result<(), String> {
     let stream = connect(address, PORT)?;
     match exchange(&stream, b"hi")? {
@@ -60,7 +60,7 @@ fn no_connections_fail_during_rolling_update() {
     cluster.shell("m1", &format!("{create} busybox nc -ll -p 80 -e cat")).ok();
     cluster.wait_running("m1", "web", 2);
     let address = cluster.address("m1");
-    eventually("the port answers", || probe(&address));
+    eventually("the port responds", || probe(&address));
     let (done, sent) = (AtomicBool::new(false), AtomicUsize::new(0));
     let failed: Vec<String> = std::thread::scope(|scope| {
         let client = scope.spawn(|| {
@@ -97,7 +97,7 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
     };
     for node in ["m1", "w1"] {
         let address = cluster.address(node);
-        eventually(&format!("the port answers on {node}"), || {
+        eventually(&format!("the port responds on {node}"), || {
             let stream = connect(&address, PORT)?;
             let expected =
                 [header(local_addr(&stream), SocketAddrV4::new(published, PORT)), b"hi".into()];
@@ -105,18 +105,22 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
             if response == expected.concat() { Ok(()) } else { Err(format!("{response:?}")) }
         });
     }
-    // All these connections stay open until the last one was answered.
+    // All connections remain open until the last one has received its response.
     let open = (0..400).map(|_| connect(&cluster.address("m1"), PORT).unwrap());
     let open: Vec<TcpStream> = open.collect();
     open.iter().for_each(|stream| assert!(exchange(stream, b"hi").unwrap().ends_with(b"hi")));
     drop(open);
     let client = cluster.container("client", "m1");
-    let service = eventually("web has a name", || client.resolve("web"));
+    let service = eventually("web resolves", || client.resolve("web"));
     let plain = client.in_network(|| exchange(&connect(service.first().unwrap(), 80)?, b"hi"));
-    assert_eq!(plain, Ok(b"hi".to_vec()), "other services are no clients of the port");
+    assert_eq!(
+        plain,
+        Ok(b"hi".to_vec()),
+        "traffic from other services should have no PROXY header"
+    );
     let output = cluster.shell("m1", "swarmctl service inspect --pretty web").ok();
     assert!(output.contains("8094 -> 80/tcp (ingress, PROXY v2)"), "{output}");
-    // An existing connection goes on, and new ones are accepted.
+    // Without the daemons, existing connections continue and new ones are accepted.
     let before = connect(&cluster.address("m1"), PORT).unwrap();
     (&before).write_all(b"one").unwrap();
     let mut prefix = [0; 28 + 3];

@@ -1,4 +1,5 @@
-//! Managers are lost for good: the last one continues alone, or a snapshot becomes a new cluster. Also managers with locked keys.
+//! Disaster recovery: forcing a new cluster from the last manager and restoring snapshots. Also covers autolock and key
+//! rotation.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use support::{Cluster, Outcome, binary, eventually};
 
-/// `hostname status manager-status` of every node.
+/// Returns `hostname status manager-status` for every node.
 fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
     let format = "{{.Hostname}} {{.Status}} {{.ManagerStatus}}";
     let output = cluster.ctl(node, &["node", "ls", "--format", format]);
@@ -17,27 +18,27 @@ fn nodes(cluster: &Cluster, node: &str) -> Vec<String> {
 }
 
 fn wait_nodes(cluster: &Cluster, node: &str, expected: &[&str]) {
-    eventually(&format!("{node} sees {expected:?}"), || {
+    eventually(&format!("{node} lists {expected:?}"), || {
         let mut actual = nodes(cluster, node);
         actual.sort();
         if actual == expected { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
-/// Runs the command with `input` on its standard input.
+/// Runs `swarmctl` with `input` as standard input.
 fn ctl_with_input(cluster: &Cluster, node: &str, args: &[&str], input: &str) -> Outcome {
     let mut command = cluster.ctl_command(node, args);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("swarmctl starts");
+    let mut child = command.spawn().expect("failed to start swarmctl");
     let mut stdin = child.stdin.take().expect("piped");
-    // The command may end before it has read its input.
+    // The command may exit before reading its input.
     let _ = writeln!(stdin, "{input}");
     drop(stdin);
-    let output = child.wait_with_output().expect("swarmctl ends");
+    let output = child.wait_with_output().expect("failed to wait for swarmctl");
     Outcome::from_output(format!("{args:?}"), output)
 }
 
-/// Runs the daemon with the flags of a host and some more, until it ends or for some seconds.
+/// Runs the node's daemon with additional `flags` until it exits, for at most 12 seconds.
 fn run_daemon(cluster: &Cluster, node: &str, flags: &str) -> Outcome {
     let (swarmd, state) = (binary("swarmd"), cluster.state_dir(node));
     let address = cluster.address(node);
@@ -51,13 +52,13 @@ fn run_daemon(cluster: &Cluster, node: &str, flags: &str) -> Outcome {
     cluster.on_host(node, &line)
 }
 
-/// Process ids of the service's containers on these nodes.
+/// Returns the PIDs of the service's containers on the specified nodes.
 fn pids(cluster: &Cluster, service: &str, nodes: &[&str]) -> BTreeSet<u32> {
     let all = cluster.service_containers(service).into_iter();
     all.filter(|c| nodes.contains(&c.node.as_str())).map(|c| c.pid).collect()
 }
 
-/// Makes a secret, a config and a service with a task on every node.
+/// Creates a secret, a config and a global service.
 fn populate(cluster: &Cluster, tasks: usize) {
     cluster.ctl("m1", &["secret", "create", "s3", "/etc/hostname"]).ok();
     cluster.ctl("m1", &["config", "create", "c3", "/etc/hostname"]).ok();
@@ -66,7 +67,7 @@ fn populate(cluster: &Cluster, tasks: usize) {
     cluster.wait_running("m1", "s", tasks);
 }
 
-/// Checks that everything that [`furnish`] made exists, according to `node`.
+/// Asserts that `node` lists all objects created by [`populate`].
 fn assert_populated(cluster: &Cluster, node: &str) {
     assert_eq!(cluster.ctl(node, &["secret", "ls", "--format", "{{.Name}}"]).ok(), "s3");
     assert_eq!(cluster.ctl(node, &["config", "ls", "--format", "{{.Name}}"]).ok(), "c3");
@@ -77,7 +78,7 @@ fn destroy(cluster: &Cluster, node: &str) {
     cluster.lab().kill(node).expect("kill");
     cluster.lab().cut(node).expect("cut");
     let state = cluster.state_dir(node).join("cluster");
-    std::fs::remove_dir_all(state).expect("its disk is gone");
+    std::fs::remove_dir_all(state).expect("failed to remove cluster state");
 }
 
 #[test]
@@ -97,10 +98,10 @@ fn force_new_cluster_keeps_state_and_containers() {
     assert!(output.starts_with("Swarm initialized: current node ("), "{output}");
     wait_nodes(&cluster, "m3", &["m1 Down", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     assert_populated(&cluster, "m3");
-    assert_eq!(pids(&cluster, "s", &["m3", "w1"]), before, "their containers went on");
-    // Only m1 had the tag: running a task creates none.
+    assert_eq!(pids(&cluster, "s", &["m3", "w1"]), before, "containers should have kept running");
+    // Only m1 had the tag, because running a task does not create one.
     cluster.load_busybox("m3");
-    // The manager has a quorum again, and the worker follows it.
+    // The manager has a quorum again, and the worker has reconnected to it.
     cluster.create("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m3", "new", 2);
     cluster.ctl("m3", &["node", "rm", "m1", "m2"]).ok();
@@ -124,16 +125,16 @@ fn daemon_force_new_cluster_flag_applies_once() {
 
     cluster.lab().start("m3").expect("start");
     cluster.lab().start("w1").expect("start");
-    eventually("m3 leads", || match cluster.leader("m3") {
+    eventually("m3 is the leader", || match cluster.leader("m3") {
         Ok(leader) if leader == "m3" => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_populated(&cluster, "m3");
-    // A lost manager that comes back becomes a worker. Its tasks keep running.
+    // A former manager rejoins as a worker, and its tasks keep running.
     cluster.lab().start("m1").expect("start");
     wait_nodes(&cluster, "m3", &["m1 Ready", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     assert!(before.is_subset(&pids(&cluster, "s", &["m1", "m3", "w1"])));
-    eventually("m1 knows that it is a worker", || {
+    eventually("m1 reports that it is a worker", || {
         let error = cluster.ctl("m1", &["node", "ls"]).stderr;
         if error.contains("this node is a worker") { Ok(()) } else { Err(error) }
     });
@@ -148,12 +149,13 @@ fn daemon_force_new_cluster_flag_applies_once() {
     });
 }
 
-/// Saves a snapshot of the cluster, and its key to another file.
+/// Saves a cluster snapshot and its key to separate files, and returns both paths.
 fn save_snapshot(cluster: &Cluster, node: &str) -> (PathBuf, PathBuf) {
-    let dir = cluster.state_dir(node).parent().expect("a lab's folder").to_owned();
+    let dir =
+        cluster.state_dir(node).parent().expect("state directory should have a parent").to_owned();
     let (file, key) = (dir.join("saved"), dir.join("key"));
     let text = cluster.ctl(node, &["cluster", "snapshot", "key", "-q"]).ok();
-    std::fs::write(&key, text).expect("write the key");
+    std::fs::write(&key, text).expect("failed to write key");
     let name = file.display().to_string();
     let output = cluster.ctl(node, &["cluster", "snapshot", "save", &name]).ok();
     assert!(output.contains("SWMSNAP-1-"), "{output}");
@@ -166,7 +168,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     populate(&cluster, 2);
     let (file, key) = save_snapshot(&cluster, "m1");
     let (name, key) = (file.display().to_string(), key.display().to_string());
-    let mode = std::fs::metadata(&file).expect("the file").permissions().mode();
+    let mode = std::fs::metadata(&file).expect("snapshot file should exist").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let error = cluster.ctl("m1", &["cluster", "snapshot", "save", &name]).failure();
     assert!(error.contains("exists: choose another name, or replace it with --force"), "{error}");
@@ -175,7 +177,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
 
     cluster.lab().kill("m1").expect("kill");
     let state = cluster.state_dir("m1");
-    std::fs::remove_dir_all(state.join("cluster")).expect("its disk is gone");
+    std::fs::remove_dir_all(state.join("cluster")).expect("failed to remove cluster state");
     let (state, address) = (state.display().to_string(), cluster.address("m1"));
     let listen = format!("{address}:2377");
     let recover = ["cluster", "recover", "--from", &name, "--advertise-addr", &address];
@@ -190,16 +192,19 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     }
     let error = run_recover(&["--key-file", &key]).stderr;
     assert!(error.contains("give --yes"), "{error}");
-    assert!(!std::path::Path::new(&state).join("cluster").exists(), "nothing was made yet");
+    assert!(
+        !std::path::Path::new(&state).join("cluster").exists(),
+        "no state should have been created yet"
+    );
     run_recover(&["--key-file", &key, "--yes"]).ok();
     cluster.lab().start("m1").expect("start");
-    eventually("the worker is back", || {
+    eventually("the worker has reconnected", || {
         let actual = nodes(&cluster, "m1");
         let ready = actual.contains(&"w1 Ready".to_owned());
         if ready { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert_populated(&cluster, "m1");
-    assert_eq!(pids(&cluster, "s", &["w1"]), before, "its container went on");
+    assert_eq!(pids(&cluster, "s", &["w1"]), before, "the container should have kept running");
     let error = run_recover(&["--key-file", &key, "--yes"]).failure();
     assert!(error.contains("a swarmd is running on"), "{error}");
 }
@@ -215,8 +220,8 @@ fn snapshot_inspect_shows_contents_and_rejects_corruption() {
     for expected in ["Snapshot of cluster", "index", "term", "1 secrets", "1 nodes", "m1 ("] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
-    // The key comes from standard input, or from the node's own files.
-    let text = std::fs::read_to_string(&key).expect("the key");
+    // The key can be read from standard input or from the node's state directory.
+    let text = std::fs::read_to_string(&key).expect("failed to read key");
     ctl_with_input(&cluster, "m1", &[&inspect[..], &[&name]].concat(), &text).ok();
     let state = cluster.state_dir("m1").display().to_string();
     let flags = ["--state-dir", &state, "--format", "json", &name];
@@ -229,10 +234,10 @@ fn snapshot_inspect_shows_contents_and_rejects_corruption() {
     assert!(error.contains("was made under the key"), "{error}");
     let error = cluster.ctl("m1", &[&inspect[..], &[&name]].concat()).failure();
     assert!(error.contains("the recovery key is needed"), "{error}");
-    let mut bytes = std::fs::read(&file).expect("the file");
+    let mut bytes = std::fs::read(&file).expect("failed to read snapshot");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    std::fs::write(&file, bytes).expect("damage it");
+    std::fs::write(&file, bytes).expect("failed to write corrupted snapshot");
     let flags = ["--key-file", &key, &name];
     let error = cluster.ctl("m1", &[&inspect[..], &flags].concat()).failure();
     assert!(error.contains("the snapshot is damaged"), "{error}");
@@ -261,19 +266,20 @@ fn recovers_from_state_directory_and_keeps_backup() {
     }
     let output = run_recover(&["--yes"]).ok();
     assert!(output.contains("What was here is kept in"), "{output}");
-    let backups = std::fs::read_dir(&state).expect("the folder").filter_map(|e| e.ok());
+    let backups =
+        std::fs::read_dir(&state).expect("failed to read state directory").filter_map(|e| e.ok());
     let backups =
         backups.filter(|e| e.file_name().to_string_lossy().starts_with("cluster.before-"));
     assert_eq!(backups.count(), 1);
     cluster.lab().start("m2").expect("start");
-    eventually("m2 leads", || match cluster.leader("m2") {
+    eventually("m2 is the leader", || match cluster.leader("m2") {
         Ok(leader) if leader == "m2" => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_populated(&cluster, "m2");
     cluster.lab().start("m1").expect("start");
     wait_nodes(&cluster, "m2", &["m1 Ready", "m2 Ready Leader", "m3 Down"]);
-    assert_eq!(pids(&cluster, "s", &["m2"]), before, "its container went on");
+    assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should have kept running");
 }
 
 #[test]
@@ -285,7 +291,7 @@ fn automatic_snapshots_respect_retention_limit() {
     let mut seen = BTreeSet::new();
     for n in 0..3 {
         cluster.ctl("m1", &["config", "create", &format!("c{n}"), "/etc/hostname"]).ok();
-        eventually("another snapshot", || {
+        eventually("a new snapshot is saved", || {
             let all: BTreeSet<String> = list().lines().map(str::to_owned).collect();
             if all.is_subset(&seen) {
                 return Err(format!("{all:?}"));
@@ -294,11 +300,11 @@ fn automatic_snapshots_respect_retention_limit() {
             Ok(())
         });
     }
-    assert_eq!(list().lines().count(), 2, "the oldest is gone");
+    assert_eq!(list().lines().count(), 2, "the oldest snapshot should have been deleted");
     let state = cluster.state_dir("m1").display().to_string();
     let inspect = ["cluster", "snapshot", "inspect", "--state-dir", &state];
-    eventually("the newest holds everything", || {
-        let newest = list().lines().next().expect("one").to_owned();
+    eventually("the newest snapshot contains all configs", || {
+        let newest = list().lines().next().expect("a snapshot should exist").to_owned();
         let output = cluster.ctl("m1", &[&inspect[..], &[&newest]].concat());
         if output.stdout.contains("3 configs") { Ok(()) } else { Err(format!("{output:?}")) }
     });
@@ -309,16 +315,16 @@ fn automatic_snapshots_respect_retention_limit() {
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
      use \"swarmctl unlock\" to unlock it.";
 
-/// The file with a node's lock keys, which changes with the unlock key.
+/// Reads a node's lock file, which changes whenever the unlock key does.
 fn read_lock_file(cluster: &Cluster, node: &str) -> String {
     let path = cluster.state_dir(node).join("cluster/lock.json");
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Waits until the node's key file is locked by another key than `before`.
+/// Waits until the node's key file is locked and its lock file differs from `before`.
 fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
     let path = cluster.state_dir(node).join("cluster/certificates/swarm-node.pem");
-    eventually(&format!("the keys of {node} are locked anew"), || {
+    eventually(&format!("{node} has locked its keys with the new unlock key"), || {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let now = read_lock_file(cluster, node);
         let settled = now != before && now.contains("\"unsettled\": false");
@@ -329,13 +335,14 @@ fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
 
 fn certificate_pem(cluster: &Cluster, node: &str) -> String {
     let path = cluster.state_dir(node).join("cluster/certificates/swarm-node.pem");
-    let text = std::fs::read_to_string(path).expect("the node's identity");
+    let text = std::fs::read_to_string(path).expect("failed to read node identity");
     text.lines().take_while(|line| !line.contains("END CERTIFICATE")).collect()
 }
 
-/// The keys that encrypt the node's store, after their number.
+/// Reads the node's store key file: an 8-byte key number followed by the data keys.
 fn data_keys(cluster: &Cluster, node: &str) -> Vec<u8> {
-    std::fs::read(cluster.state_dir(node).join("cluster/store.key")).expect("keys of the store")
+    std::fs::read(cluster.state_dir(node).join("cluster/store.key"))
+        .expect("failed to read store keys")
 }
 
 #[test]
@@ -346,7 +353,7 @@ fn data_key_rotation_preserves_state_and_containers() {
     let before = hosts.map(|node| data_keys(&cluster, node));
     cluster.ctl("m2", &["update", "--rotate-data-keys"]).ok();
     for (node, before) in hosts.iter().zip(&before) {
-        eventually(&format!("{node} has a new key, and no other"), || {
+        eventually(&format!("{node} has only the new key"), || {
             let now = data_keys(&cluster, node);
             let other = now.get(8..).is_some_and(|key| !before.ends_with(key));
             if now.len() == 40 && other { Ok(()) } else { Err(format!("{} bytes", now.len())) }
@@ -356,22 +363,25 @@ fn data_key_rotation_preserves_state_and_containers() {
     for node in hosts {
         restart(&cluster, node);
     }
-    eventually("all serve what they had", || {
+    eventually("all nodes are ready", || {
         let actual = nodes(&cluster, "m1");
         let all = actual.iter().filter(|n| n.contains(" Ready ")).count();
         if all == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert!(cluster.ctl("m1", &["service", "ls"]).ok().contains(" s "));
-    assert!(pids(&cluster, "s", &["m1"]).is_superset(&before), "its container went on");
+    assert!(
+        pids(&cluster, "s", &["m1"]).is_superset(&before),
+        "the container should have kept running"
+    );
 }
 
 fn restart(cluster: &Cluster, node: &str) {
     cluster.lab().stop(node).expect("stop");
     cluster.lab().start(node).expect("start");
-    cluster.lab().wait_ready(node, Duration::from_secs(60)).expect("it answers");
+    cluster.lab().wait_ready(node, Duration::from_secs(60)).expect("daemon should become ready");
 }
 
-/// A node whose unlock key was lost can still leave.
+/// Checks that a node can leave without its unlock key.
 fn leave_without_key(cluster: &Cluster, node: &str) {
     restart(cluster, node);
     let error = cluster.ctl(node, &["leave"]).failure();
@@ -400,7 +410,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
     for node in ["m1", "m2", "m3"] {
         wait_locked(&cluster, node, "");
     }
-    eventually("m2 has another key than that which lay on its disk in the clear", || {
+    eventually("m2 has replaced the key that was stored in plaintext", || {
         let now = certificate_pem(&cluster, "m2");
         (now != certificate).then_some(()).ok_or(now)
     });
@@ -411,7 +421,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
         let error = cluster.ctl("m2", args).failure();
         assert!(error.contains(LOCKED), "{args:?}: {error}");
     }
-    assert_eq!(pids(&cluster, "s", &["m2"]), before, "its container goes on");
+    assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should keep running");
     let other = format!("SWMKEY-1-{}", "A".repeat(43));
     for invalid in [other.as_str(), "nonsense", ""] {
         let error = ctl_with_input(&cluster, "m2", &["unlock"], invalid).failure();
@@ -438,16 +448,16 @@ fn locked_manager_rejects_requests_until_unlocked() {
     leave_without_key(&cluster, "m2");
 
     // Without autolock, a manager starts without the key.
-    eventually("autolock is turned off", || {
+    eventually("autolock is disabled", || {
         let updated = cluster.ctl("m1", &["update", "--autolock=false"]);
         if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
     });
-    eventually("the keys of m1 are open", || {
+    eventually("m1 stores its keys unlocked", || {
         let now = read_lock_file(&cluster, "m1");
         if now.contains("\"keys\": []") { Ok(()) } else { Err(now) }
     });
     restart(&cluster, "m1");
-    eventually("m1 serves", || match nodes(&cluster, "m1") {
+    eventually("m1 serves requests", || match nodes(&cluster, "m1") {
         actual if actual.len() == 3 => Ok(()),
         actual => Err(format!("{actual:?}")),
     });
@@ -475,7 +485,7 @@ fn init_with_autolock_and_demotion_removes_keys() {
         if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     restart(&cluster, "m3");
-    eventually("m3 is back without being asked for a key", || {
+    eventually("m3 is active without an unlock key", || {
         let info = cluster.ctl("m3", &["info"]);
         if info.stdout.contains("Swarm: active") { Ok(()) } else { Err(format!("{info:?}")) }
     });

@@ -1,5 +1,5 @@
-//! What viewers, operators and the read-only socket must not see: build secrets, volume credentials, and the environment,
-//! command line and logs of standalone containers.
+//! Data that must be hidden from viewers, operators and the read-only socket: build secrets, volume credentials, and the
+//! environment, command line and logs of standalone containers.
 
 use std::process::{Command, Stdio};
 
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const MARKER: &str = "hunter2marker";
 
-/// A manager with a read-only socket and a port for clients.
+/// A manager with a read-only socket and a TCP port for remote clients.
 struct Fixture {
     cluster: Cluster,
     admin: Docker,
@@ -19,7 +19,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let home = TempDir::new().expect("a directory");
+        let home = TempDir::new().expect("failed to create temp directory");
         let socket = home.path().join("read-only.sock");
         let flags = format!(
             "--docker-api-tcp 0.0.0.0:2376 --docker-api-socket {},read-only",
@@ -53,9 +53,9 @@ impl Fixture {
     }
 }
 
-/// Returns the path of all events so far.
+/// Returns the request path that lists all past events.
 fn past_events() -> String {
-    let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
+    let now = std::time::UNIX_EPOCH.elapsed().expect("system time should be after the Unix epoch");
     format!("/events?since=1&until={}.{:09}", now.as_secs(), now.subsec_nanos())
 }
 
@@ -69,7 +69,7 @@ fn build_secret_leaks_into_no_response_or_file() {
     std::fs::write(fixture.home.path().join("key"), MARKER).unwrap();
     let mut build = fixture.cluster.shell_command("m1", "swarmctl build --secret id=k,src=key app");
     let mut build = build.current_dir(fixture.home.path()).stdout(Stdio::null()).spawn().unwrap();
-    let id = eventually("the step has its variable", || {
+    let id = eventually("the build step has received its variable", || {
         let containers = fixture.admin.get("/containers/json")?.body;
         let id = containers[0]["Id"].as_str().ok_or("no container yet")?.to_owned();
         let outcome = fixture.shell(&format!("swarmctl exec {id} test -e /ready"));
@@ -153,7 +153,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
     let task_path = format!("/tasks/{task}");
     for path in ["/services", "/services/shop_web", "/tasks", &task_path, "/volumes", "/system/df"]
     {
-        // Twice, because service lists are cached.
+        // Request twice, because service lists are cached.
         for _ in 0..2 {
             let response = fixture.read_only.get_raw(path).unwrap();
             assert!(response.contains("redacted") && !response.contains(MARKER), "{response}");

@@ -1,5 +1,5 @@
-//! `swarmctl` from a machine that is in no cluster: how it gets there, and what each role may do. The nodes of a lab have
-//! networks of their own, and the test is in none of them.
+//! Remote use of `swarmctl`: contexts, transports and role permissions. Lab nodes run in their own network namespaces,
+//! so the test process acts as a machine outside the cluster.
 
 mod operator;
 
@@ -17,7 +17,7 @@ mod audit;
 const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 const STACK: &str = "com.docker.stack.namespace=shop";
 
-/// A cluster, and a user with contexts.
+/// A cluster and a remote user's home directory, which holds the user's contexts.
 struct RemoteUser {
     cluster: Cluster,
     home: TempDir,
@@ -26,10 +26,10 @@ struct RemoteUser {
 impl RemoteUser {
     fn new(managers: u8, workers: u8) -> Self {
         let cluster = Cluster::with_flags(managers, workers, FLAGS);
-        Self { cluster, home: TempDir::new().expect("a folder") }
+        Self { cluster, home: TempDir::new().expect("failed to create temp directory") }
     }
 
-    /// Makes a client on m1, and imports its file here under its name.
+    /// Creates a client on m1 and imports its context file under the same name.
     fn add_client(&self, name: &str, flags: &str) {
         let line = format!("swarmctl client create {flags} {name}");
         let mut create = self.cluster.shell_command("m1", &line);
@@ -37,10 +37,10 @@ impl RemoteUser {
         self.ctl("default", &format!("context import {name} {name}.dockercontext")).ok();
     }
 
-    /// `swarmctl LINE` of the user.
+    /// Builds a `swarmctl` command that runs as the remote user.
     fn command(&self, context: &str, line: &str) -> Command {
         let swarmctl = binary("swarmctl");
-        let bin_dir = swarmctl.parent().expect("binaries are in a folder").display();
+        let bin_dir = swarmctl.parent().expect("binary should have a parent directory").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new(&swarmctl);
         command
@@ -58,9 +58,9 @@ impl RemoteUser {
         Outcome::run(&mut self.command(context, line))
     }
 
-    /// Waits until a client gets in: a node needs a moment for its certificate.
+    /// Waits until the client's requests succeed. The node needs a moment to obtain its certificate.
     fn wait_authorized(&self, context: &str) {
-        eventually(&format!("{context} is served"), || {
+        eventually(&format!("{context} is authorized"), || {
             let outcome = self.ctl(context, "service ls");
             if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
         });
@@ -79,7 +79,7 @@ fn enforces_role_permissions() {
     remote.cluster.create_idle("other", "--constraint node.role==worker");
     remote.cluster.wait_running("m1", "other", 1);
     let create = format!("service create --label {STACK} --name shop_web busybox sleep 1000");
-    // What is asked, and whether a viewer, the operator of stack shop, and an admin may.
+    // Each command, and whether it is allowed for a viewer, the operator of stack `shop`, and an admin.
     let cases = [
         (create.as_str(), [false, true, false]),
         ("service ls", [true, true, true]),
@@ -105,13 +105,13 @@ fn enforces_role_permissions() {
         ("node update --availability active m1", [false, false, true]),
         ("client ls", [true, true, true]),
         ("client create --role admin more", [false, false, true]),
-        // Whose a node is, root on it decides.
+        // Only root on a node may change its cluster membership.
         ("leave --force", [false, false, false]),
         ("service rm shop_web", [false, true, false]),
     ];
     for (line, allowed) in cases {
         for (name, allowed) in ["viewer", "ops", "admin"].into_iter().zip(allowed) {
-            // Its second user would find the name taken, or nothing left.
+            // The operator has already run this command, so the admin would get a name conflict or a missing object.
             if name == "admin" && !allowed && line != "leave --force" {
                 continue;
             }
@@ -119,11 +119,11 @@ fn enforces_role_permissions() {
             assert_eq!(outcome.code == Some(0), allowed, "{name}: {outcome:?}");
         }
     }
-    // Whatever connects to a program of the node would be led to the operator's container.
-    let listen = || TcpListener::bind("127.0.0.1:5432").expect("the port is free");
-    let _listener = remote.cluster.lab().in_network("w1", listen).expect("the host is up");
+    // Publishing this port would redirect clients of a host process to the operator's container.
+    let listen = || TcpListener::bind("127.0.0.1:5432").expect("port should be free");
+    let _listener = remote.cluster.lab().in_network("w1", listen).expect("host should be up");
     let create = format!("service create -d --label {STACK} --name shop_db -p 5432:80 busybox");
-    eventually("the managers know whose the port is", || {
+    eventually("the managers detect the port conflict", || {
         let outcome = remote.ctl("ops", &create);
         if outcome.stderr.contains("port 5432 is used by a process") {
             return Ok(());
@@ -143,33 +143,39 @@ fn revoked_or_expired_client_loses_access_and_streams() {
     let commands = ["service logs -f web", "exec web sleep 1000"];
     let children = commands.map(|line| {
         let mut command = remote.command("ops", line);
-        KillOnDrop(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+        KillOnDrop(
+            command
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("failed to spawn swarmctl"),
+        )
     });
-    // Its stream is open when its command runs.
-    eventually("the command runs", || {
+    // Once the command is running, its stream is open.
+    eventually("the command is running", || {
         let output = remote.cluster.ctl("m1", &["exec", "web", "pidof", "sleep"]);
         if output.stdout.split_whitespace().count() == 2 { Ok(()) } else { Err(output.stdout) }
     });
     remote.cluster.ctl("m1", &["client", "revoke", "ops"]).ok();
-    eventually("its next command is refused", || {
+    eventually("the next command is denied", || {
         let outcome = remote.ctl("ops", "service ls");
         let expected = "the cluster has removed this client";
         if outcome.stderr.contains(expected) { Ok(()) } else { Err(format!("{outcome:?}")) }
     });
     for mut child in children {
-        eventually("its stream ends", || match child.0.try_wait() {
+        eventually("the stream is closed", || match child.0.try_wait() {
             Ok(Some(_)) => Ok(()),
             other => Err(format!("{other:?}")),
         });
     }
     remote.add_client("late", "--role admin --expires 1s");
-    eventually("it expires", || {
+    eventually("the client expires", || {
         let outcome = remote.ctl("late", "service ls");
         if outcome.stderr.contains("has expired") { Ok(()) } else { Err(format!("{outcome:?}")) }
     });
 }
 
-/// A command that is killed if the test fails.
+/// Child process that is killed on drop, so that a failed test does not leak it.
 struct KillOnDrop(Child);
 
 impl Drop for KillOnDrop {
@@ -190,16 +196,16 @@ fn client_fails_over_to_another_manager() {
     }
     remote.wait_authorized("admin");
     for (node, survivors) in [("m1", ["m2", "m3"]), ("m2", ["m1", "m3"])] {
-        remote.cluster.lab().kill(node).expect("it runs");
+        remote.cluster.lab().kill(node).expect("node should be running");
         let start = Instant::now();
-        eventually("another manager answers", || {
+        eventually("another manager responds", || {
             let outcome = remote.ctl("admin", "node ls --format {{.Hostname}}");
             let has_all = survivors.iter().all(|name| outcome.stdout.contains(name));
             if outcome.code == Some(0) && has_all { Ok(()) } else { Err(format!("{outcome:?}")) }
         });
-        eprintln!("without {node} after {:?}", start.elapsed());
+        eprintln!("failover from {node} took {:?}", start.elapsed());
         remote.cluster.lab_command("start", &[node]).ok();
-        eventually("it is back", || {
+        eventually("the manager is reachable again", || {
             let output = remote.ctl("admin", "node ls --format {{.Hostname}}|{{.ManagerStatus}}");
             let is_reachable = !output.stdout.contains("Unreachable") && output.code == Some(0);
             if is_reachable { Ok(()) } else { Err(format!("{output:?}")) }
@@ -212,15 +218,16 @@ fn context_supports_socket_tls_ssh_and_docker_import() {
     let remote = RemoteUser::new(1, 0);
     remote.add_client("tls", "--role admin");
     remote.wait_authorized("tls");
-    let socket = remote.cluster.lab().env("m1").expect("a node of the lab");
+    let socket = remote.cluster.lab().env("m1").expect("node should exist in the lab");
     remote.ctl("default", &format!("context create local --docker host={socket}")).ok();
-    // In the place of ssh, a shell on this machine: it has the socket too.
+    // Replace ssh with a local shell, which can reach the same socket.
     let ssh = remote.home.path().join("bin/ssh");
-    std::fs::create_dir(remote.home.path().join("bin")).expect("a folder");
+    std::fs::create_dir(remote.home.path().join("bin")).expect("failed to create directory");
     let script = "#!/bin/sh\nfor last; do :; done\necho \"$@\" >> ssh.log\nexec sh -c \"$last\"\n";
-    std::fs::write(&ssh, script).expect("a script");
-    std::fs::set_permissions(&ssh, Permissions::from_mode(0o755)).expect("it can be run");
-    let path = socket.strip_prefix("unix://").expect("a socket");
+    std::fs::write(&ssh, script).expect("failed to write script");
+    std::fs::set_permissions(&ssh, Permissions::from_mode(0o755))
+        .expect("failed to make script executable");
+    let path = socket.strip_prefix("unix://").expect("expected a unix socket address");
     let host = format!("ssh://root@m1{path}");
     remote.ctl("default", &format!("context create ssh --docker host={host}")).ok();
     for context in ["tls", "local", "ssh"] {
@@ -229,10 +236,11 @@ fn context_supports_socket_tls_ssh_and_docker_import() {
         let output = remote.ctl(context, "run --rm busybox echo hello").ok();
         assert_eq!(output, "hello", "{context}");
     }
-    let log = std::fs::read_to_string(remote.home.path().join("ssh.log")).expect("it was run");
+    let log = std::fs::read_to_string(remote.home.path().join("ssh.log"))
+        .expect("ssh should have been invoked");
     assert!(log.contains("-- root@m1 swarmctl --host"), "{log}");
 
-    // A flag before a variable, and the chosen context last.
+    // Precedence: flag, then environment variable, then current context.
     remote.ctl("default", "context use tls").ok();
     let mut command = remote.command("", "node ls -q");
     Outcome::run(command.env_remove("SWARM_CONTEXT")).ok();

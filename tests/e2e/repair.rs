@@ -1,8 +1,8 @@
-//! Nodes repair what other programs have changed, and go on when no manager answers.
+//! Nodes repair network state modified by other processes, and keep working without a manager.
 
 use support::{Cluster, eventually, get};
 
-/// A cluster with a web service on the worker, and a client on each node.
+/// Creates a cluster with a web service on the worker and a client on each node.
 fn web_cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();
@@ -22,7 +22,7 @@ fn fetch_page(cluster: &Cluster, node: &str) -> Result<(), String> {
 #[test]
 fn repairs_and_logs_external_network_changes() {
     let cluster = web_cluster();
-    eventually("the page", || fetch_page(&cluster, "m1"));
+    eventually("the web service responds", || fetch_page(&cluster, "m1"));
     let network = cluster.shell("m1", "swarmctl network inspect -f '{{.Id}}' net").ok();
     let run_in_netns = |line: &str| {
         let pin = format!("/run/swarmd/net/net/network/{network}");
@@ -52,14 +52,14 @@ fn repairs_and_logs_external_network_changes() {
 #[test]
 fn restart_without_manager_preserves_dns_routes_and_ports() {
     let cluster = web_cluster();
-    eventually("the page", || fetch_page(&cluster, "w1"));
+    eventually("the web service responds", || fetch_page(&cluster, "w1"));
     cluster.lab().kill("m1").unwrap();
     cluster.lab().kill("w1").unwrap();
     cluster.lab().start("w1").unwrap();
-    eventually("the page, by name", || fetch_page(&cluster, "w1"));
+    eventually("the web service is reachable by name", || fetch_page(&cluster, "w1"));
     let port =
         || cluster.lab().in_network("w1", || get("127.0.0.1", 8096)).map_err(|e| e.to_string())?;
-    eventually("the published port", port);
+    eventually("the published port responds", port);
     let network =
         std::fs::read_dir(cluster.state_dir("w1").with_file_name("run").join("net/net/network"));
     let names: Vec<_> = network.unwrap().flatten().map(|e| e.file_name()).collect();
@@ -67,6 +67,6 @@ fn restart_without_manager_preserves_dns_routes_and_ports() {
         let pin = format!("/run/swarmd/net/net/network/{}", name.to_string_lossy());
         cluster.on_host("w1", &format!("nsenter --net={pin} nft flush ruleset")).ok();
     }
-    eventually("repaired without a manager", || fetch_page(&cluster, "w1"));
-    eventually("the published port again", port);
+    eventually("the network is repaired without a manager", || fetch_page(&cluster, "w1"));
+    eventually("the published port responds again", port);
 }

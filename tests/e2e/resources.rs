@@ -1,10 +1,10 @@
-//! Generic resources of nodes, and priorities when there are not enough.
+//! Generic node resources, and priority-based preemption when they are exhausted.
 
 use std::collections::BTreeSet;
 
 use support::{Cluster, eventually};
 
-/// The values of a resource that the tasks of a service got.
+/// Returns the environment entries for `variable` in all tasks of a service.
 fn assigned_resources(cluster: &Cluster, service: &str, variable: &str) -> BTreeSet<String> {
     let containers = cluster.service_containers(service);
     let entries = containers
@@ -46,9 +46,9 @@ fn preemption_evicts_minimum_number_of_tasks() {
     let displaced = cluster.wait_error("m1", "low", "displaced by high.1, priority 10");
     assert_eq!(displaced.desired, "Shutdown");
     cluster.wait_running("m1", "low", 2);
-    // The task runs again as soon as there is a place for it.
+    // The evicted task is rescheduled as soon as the resource is free.
     cluster.ctl("m1", &["service", "rm", "high"]).ok();
-    eventually("all run again", || match cluster.running("m1", "low").len() {
+    eventually("all tasks are running again", || match cluster.running("m1", "low").len() {
         3 => Ok(()),
         count => Err(format!("{count} of 3")),
     });

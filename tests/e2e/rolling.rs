@@ -8,7 +8,7 @@ const NODES: [&str; 3] = ["m1", "w1", "w2"];
 const HEALTH: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 1s \
     --health-start-period 30s --health-start-interval 100ms";
 
-/// Makes a service of three tasks with the published port 8097, and a client container.
+/// Creates a service with three tasks on published port 8097, and returns a client container.
 fn start(cluster: &Cluster, flags: &str) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
@@ -17,18 +17,19 @@ fn start(cluster: &Cluster, flags: &str) -> Container {
     cluster.wait_running("m1", "client", 1);
     cluster.wait_running("m1", "web", 3);
     for node in NODES {
-        eventually("every node answers", || get(&cluster.address(node), 8097));
+        eventually("every node responds", || get(&cluster.address(node), 8097));
     }
     cluster.container("client", "m1")
 }
 
-/// Paths by the published port of every node, and by the virtual address.
+/// Returns the routes to the service: the published port on every node, and the virtual IP.
 fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = NODES.map(|node| format!("{}:8097", cluster.address(node)));
     let parse_addr = |address: &str| address.parse::<SocketAddr>().unwrap();
     let mut routes: Vec<Target<'_>> =
         published.iter().map(|address| Target { from: None, to: parse_addr(address) }).collect();
-    let virtual_address = eventually("its name", || client.resolve("web")).pop_first().unwrap();
+    let virtual_address =
+        eventually("the service name resolves", || client.resolve("web")).pop_first().unwrap();
     routes.push(Target { from: Some(client), to: parse_addr(&format!("{virtual_address}:80")) });
     routes
 }
@@ -55,7 +56,7 @@ fn draining_nodes_drops_no_requests() {
     let client = start(&cluster, "");
     let routes = service_routes(&cluster, &client);
     let (stats, remaining) = under_load(&routes, 200, || {
-        // The client is on the first node.
+        // The client runs on m1, so m1 is not drained.
         ["w1", "w2"].map(|node| {
             let drain = format!("swarmctl node update --availability drain --wait {node}");
             cluster.shell("m1", &drain).ok();
@@ -66,6 +67,6 @@ fn draining_nodes_drops_no_requests() {
         })
     });
     println!("{stats}");
-    assert_eq!(remaining, [0; 2], "tasks left on drained nodes");
+    assert_eq!(remaining, [0; 2], "tasks remain on drained nodes");
     assert!(stats.failed.is_empty(), "{stats}\n{:#?}", stats.failed);
 }

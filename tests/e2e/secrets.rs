@@ -1,4 +1,4 @@
-//! Secrets and configs are in the containers that use them, and nowhere else in clear text.
+//! Secrets and configs are available in plaintext only inside the containers that use them.
 
 use std::process::Command;
 
@@ -8,9 +8,9 @@ const SECRET: &str = "correct-horse-battery-staple-4711";
 const CONFIG: &str = "colour=blue";
 
 fn temp_file(text: &str) -> (tempfile::TempDir, String) {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let path = dir.path().join("data");
-    std::fs::write(&path, text).expect("writable");
+    std::fs::write(&path, text).expect("failed to write file");
     (dir, path.display().to_string())
 }
 
@@ -62,7 +62,8 @@ fn secrets_exist_only_on_container_tmpfs() {
     assert_not_leaked(&cluster);
 }
 
-/// Checks the output of commands, the files of all nodes, and the memory file systems of nodes without the task.
+/// Checks that the secret is absent from command output, the files of all nodes, and the tmpfs mounts of nodes that do
+/// not run the task.
 fn assert_not_leaked(cluster: &Cluster) {
     let outputs = [
         cluster.ctl("m1", &["secret", "inspect", "key"]).ok(),
@@ -79,9 +80,9 @@ fn assert_not_leaked(cluster: &Cluster) {
     for needle in [SECRET, &encoded] {
         let matches =
             Outcome::run(Command::new("grep").args(["-rlaF", "-D", "skip", needle, &lab]));
-        assert_eq!(matches.stdout, "", "on disk or in a log");
+        assert_eq!(matches.stdout, "", "secret found on disk or in a log");
     }
-    // Each host is searched from the inside, where its memory file systems are visible.
+    // Search from inside each host, where its tmpfs mounts are visible.
     let count_matches = |node: &str| {
         let line = format!("grep -rlaF -D skip {SECRET} /run/swarmd /tmp/none 2>/dev/null | wc -l");
         cluster.on_host(node, &line).stdout.trim().to_owned()
@@ -105,7 +106,7 @@ fn secret_from_stdin_is_immutable_and_protected_in_use() {
     let mut command = Command::new("sh");
     let host = cluster.lab().env("m1").ok();
     command.args(["-c", &script]).env("SWARM_HOST", host.unwrap_or_default());
-    assert_eq!(Outcome::run(&mut command).ok().len(), 25, "its id");
+    assert_eq!(Outcome::run(&mut command).ok().len(), 25, "expected a secret ID");
     let error = cluster.ctl("m1", &["secret", "create", "piped", &path]).failure();
     assert!(error.contains("piped"), "{error}");
     cluster.create("m1", &["--name", "s", "--secret", "piped", "busybox", "sleep", "1000"]);

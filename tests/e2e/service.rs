@@ -1,10 +1,10 @@
-//! Services are created, shown, updated and removed, and say why a task does not run.
+//! Service create, inspect, update and remove, and the errors reported for tasks that do not run.
 
 use std::time::Duration;
 
 use support::{Cluster, eventually, eventually_within};
 
-/// Limits of CPUs, memory and processes in the cgroup of a container.
+/// Script that prints the memory and PID limits of a container's cgroup.
 const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes pids/pids.max \
                       2>/dev/null || cat memory.max pids.max";
 
@@ -89,14 +89,14 @@ fn scale_and_remove_clean_up_containers() {
     assert!(before.iter().all(|task| after.contains(task)), "{before:?} {after:?}");
     assert_eq!(cluster.service_containers("web").len(), 5);
     cluster.shell("m1", "swarmctl service update --replicas 1 web").ok();
-    eventually("the containers of four tasks are gone", || {
+    eventually("the containers of four tasks are removed", || {
         let remaining = cluster.shims();
         if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
     assert_eq!(cluster.running("m1", "web").len(), 1);
     assert_eq!(cluster.shell("m1", "swarmctl service rm web").ok(), "web");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
-    eventually("no container is left", || {
+    eventually("all containers are removed", || {
         let remaining = (cluster.shims(), cluster.service_containers("web"));
         if remaining.0.is_empty() && remaining.1.is_empty() {
             Ok(())
@@ -128,7 +128,7 @@ fn update_replaces_tasks_and_rollback_restores_spec() {
     assert!(first.iter().all(|task| !second.contains(task)), "{first:?} {second:?}");
     assert!(has_env("A=1") && has_env("B=2"));
     cluster.shell("m1", "swarmctl service update --label-add only=metadata web").ok();
-    assert_eq!(tasks(), second, "a label of the service concerns no task");
+    assert_eq!(tasks(), second, "a service label change should not replace tasks");
     cluster.shell("m1", "swarmctl service update --force web").ok();
     let third = tasks();
     assert!(second.iter().all(|task| !third.contains(task)), "{second:?} {third:?}");
@@ -166,7 +166,7 @@ fn any_manager_serves_logs_from_all_nodes() {
                 sh -c 'echo out of $HOSTNAME; echo err >&2; exec sleep 1000' ";
     cluster.shell("m1", &create.replace("$HOSTNAME", "'$(hostname)'")).ok();
     cluster.wait_running("m1", "talk", 3);
-    let log = eventually("all three tasks have written", || {
+    let log = eventually("all three tasks have logged", || {
         let log = cluster.shell("m2", "swarmctl service logs talk");
         let is_complete = log.stdout.lines().count() == 3 && log.stderr.lines().count() == 3;
         if is_complete { Ok(log) } else { Err(format!("{log:?}")) }
@@ -227,8 +227,8 @@ fn missing_image_rejects_task_and_delays_retries() {
     cluster.shell("m1", line).ok();
     let task = cluster.wait_error("m1", "ghost", "no.such/image:1");
     assert_eq!(task.state, "Rejected");
-    // The second task is prepared at once, the third one only after the delay.
-    eventually("the replacement was tried", || {
+    // The second task is prepared immediately, the third only after the restart delay.
+    eventually("the replacement task is rejected", || {
         let tasks = cluster.tasks("m1", "ghost");
         let rejected = tasks.iter().filter(|t| t.state == "Rejected").count();
         if rejected == 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
@@ -262,12 +262,12 @@ fn exited_task_follows_restart_policy() {
     };
     create("done", "--restart-condition on-failure --restart-delay 10ms", "true");
     create("crash", "--restart-condition any --restart-delay 10ms", "sh -c 'exit 7'");
-    eventually_within(Duration::from_secs(30), "crash was restarted twice", || {
+    eventually_within(Duration::from_secs(30), "the crash service has restarted twice", || {
         let tasks = cluster.tasks("m1", "crash");
         let failed = tasks.iter().filter(|t| t.error == "task: non-zero exit (7)").count();
         if failed >= 2 { Ok(()) } else { Err(format!("{tasks:#?}")) }
     });
     assert!(cluster.tasks("m1", "crash").iter().all(|t| t.name == "crash.1"));
     cluster.wait_state("m1", "done", "Complete");
-    assert_eq!(cluster.tasks("m1", "done").len(), 1, "success needs no restart");
+    assert_eq!(cluster.tasks("m1", "done").len(), 1, "a successful task should not restart");
 }

@@ -1,4 +1,4 @@
-//! Name resolution in containers.
+//! DNS-based service discovery in containers.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -13,9 +13,9 @@ fn task_addresses(cluster: &Cluster, service: &str) -> BTreeSet<String> {
     cluster.service_containers(service).iter().map(Container::address).collect()
 }
 
-/// Waits until a name has exactly these addresses.
+/// Waits until `name` resolves to exactly the `expected` addresses.
 fn wait_resolved(container: &Container, name: &str, expected: &BTreeSet<String>) {
-    eventually(&format!("{name} is {expected:?}"), || {
+    eventually(&format!("{name} resolves to {expected:?}"), || {
         let resolved = container.resolve(name)?;
         if resolved == *expected { Ok(()) } else { Err(format!("{resolved:?}")) }
     });
@@ -36,7 +36,10 @@ fn resolves_services_tasks_and_aliases_on_shared_networks() {
         wait_resolved(&client, "tasks.web", &tasks);
         let service = client.resolve("web").unwrap();
         assert_eq!(service.len(), 1);
-        assert!(service.is_disjoint(&tasks), "one address of its own: {service:?}");
+        assert!(
+            service.is_disjoint(&tasks),
+            "the VIP should differ from the task addresses: {service:?}"
+        );
         for name in ["www", "web.net", "WEB", "www.net"] {
             assert_eq!(client.resolve(name).as_ref(), Ok(&service), "{name} on {node}");
         }
@@ -66,15 +69,15 @@ fn dns_records_track_task_changes() {
     let service = client.resolve("web").unwrap();
     for replicas in [4, 2] {
         cluster.shell("m1", &format!("swarmctl service scale web={replicas}")).ok();
-        eventually("as many containers as replicas", || {
+        eventually("the container count matches the replica count", || {
             let now = cluster.service_containers("web").len();
             if now == replicas { Ok(()) } else { Err(format!("{now}")) }
         });
         wait_resolved(&client, "tasks.web", &task_addresses(&cluster, "web"));
     }
-    assert_eq!(client.resolve("web"), Ok(service), "the service's address stays");
+    assert_eq!(client.resolve("web"), Ok(service), "the VIP should not change");
     cluster.shell("m1", "swarmctl service rm web").ok();
-    eventually("the name is gone", || match client.resolve("web") {
+    eventually("the name no longer resolves", || match client.resolve("web") {
         Ok(resolved) => Err(format!("{resolved:?}")),
         Err(_) => Ok(()),
     });
@@ -116,7 +119,7 @@ fn unknown_and_foreign_names_fail_fast() {
         assert!(start.elapsed() < Duration::from_secs(2), "{name} took {:?}", start.elapsed());
     }
     let addresses = client.resolve("client").unwrap();
-    assert_eq!(addresses.len(), 1, "its own name is known everywhere it is");
+    assert_eq!(addresses.len(), 1, "a service should resolve its own name");
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn unhealthy_task_resolves_but_receives_no_traffic() {
     cluster.create_web("web", flags);
     cluster.wait_running("m1", "client", 1);
     let client = cluster.container("client", "m1");
-    let tasks = eventually("both have started", || match task_addresses(&cluster, "web") {
+    let tasks = eventually("both tasks have started", || match task_addresses(&cluster, "web") {
         tasks if tasks.len() == 2 => Ok(tasks),
         tasks => Err(format!("{tasks:?}")),
     });
@@ -139,7 +142,7 @@ fn unhealthy_task_resolves_but_receives_no_traffic() {
     web.run("touch /tmp/ready").ok();
     cluster.wait_running("m1", "web", 1);
     let hostname = web.run("hostname").ok();
-    eventually("only the healthy one answers", || {
+    eventually("only the healthy task responds", || {
         let pages: BTreeSet<_> = (0..6).filter_map(|_| page(&client, &service).ok()).collect();
         if pages == BTreeSet::from([hostname.clone()]) { Ok(()) } else { Err(format!("{pages:?}")) }
     });
@@ -180,7 +183,7 @@ fn stacks_on_shared_network_prefer_own_services() {
     cluster.create_idle("client", "--network shared");
     cluster.wait_running("m1", "client", 1);
     let both = cluster.container("client", "m1").resolve("api").unwrap();
-    assert_eq!(both.len(), 2, "who belongs to neither finds both");
+    assert_eq!(both.len(), 2, "a client outside both stacks should resolve both services");
 }
 
 #[test]
@@ -197,7 +200,7 @@ fn running_containers_follow_host_nameserver_changes() {
     std::thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut query) {
-            // The name exists, but has no address.
+            // Reply with an empty answer section: the name exists but has no address.
             query[2] |= 0x80;
             let _ = socket.send_to(&query[..length], client);
         }
@@ -206,7 +209,7 @@ fn running_containers_follow_host_nameserver_changes() {
     let lookup = |from: &Container| {
         from.in_network(|| swarm_dns::resolve(SERVER, "db.corp.example", Duration::from_secs(1)))
     };
-    assert!(lookup(&old).is_err(), "nobody is there to be asked");
+    assert!(lookup(&old).is_err(), "no upstream server is configured yet");
     let text = format!("nameserver {address}\\nsearch corp.example\\n");
     cluster.on_host("m1", &format!("printf '{text}' > /etc/resolv.conf")).ok();
     cluster.create_idle("new", "");
@@ -214,12 +217,13 @@ fn running_containers_follow_host_nameserver_changes() {
     let new = cluster.container("new", "m1");
     assert!(new.run("cat /etc/resolv.conf").ok().contains("search corp.example"));
     for container in [&new, &old] {
-        let resolved =
-            eventually("the new server is asked", || lookup(container).map_err(|e| e.to_string()));
+        let resolved = eventually("queries are forwarded to the new server", || {
+            lookup(container).map_err(|e| e.to_string())
+        });
         assert!(resolved.is_empty());
     }
     let plain = cluster.container("plain", "m1");
-    eventually("a container in the host's network has its file", || {
+    eventually("a host-network container gets the new resolv.conf", || {
         let conf = plain.run("cat /etc/resolv.conf").ok();
         if conf.contains("corp.example") { Ok(()) } else { Err(conf) }
     });
@@ -239,7 +243,7 @@ fn resolves_ports_hostnames_and_container_ids() {
     }
     let client = cluster.container("client", "m1");
     let web = cluster.container("web", "m1").addresses();
-    let task = eventually("by its hostname", || client.resolve("web1"));
+    let task = eventually("the hostname resolves", || client.resolve("web1"));
     assert!(web.contains(task.first().unwrap()), "{task:?} of {web:?}");
     let hostname = client.run("hostname").ok();
     assert_eq!(client.resolve(&hostname), Ok(BTreeSet::from([client.address()])));
@@ -247,7 +251,7 @@ fn resolves_ports_hostnames_and_container_ids() {
         let output = client.run(&format!("nslookup -type=srv {port}._tcp.web")).ok();
         assert!(output.contains("0 0 80 web.net"), "{output}");
     }
-    // Both services publish ports, and have no network in common.
+    // Both services publish ports but share no network.
     assert!(cluster.container("web", "m1").resolve("other").is_err());
 }
 

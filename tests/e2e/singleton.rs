@@ -1,4 +1,4 @@
-//! Tasks that must never run twice, even if their node cannot be reached.
+//! Singleton tasks never run twice, even if their node is unreachable.
 
 use std::time::Duration;
 
@@ -10,14 +10,18 @@ fn partitioned_node_stops_singleton_before_replacement_starts() {
     cluster.create_idle("db", "--singleton --constraint node.role==worker");
     cluster.wait_running("m1", "db", 1);
     let first = cluster.service_containers("db").remove(0);
-    // The task ends even if the daemon of its node does not run.
+    // The task must stop even if the daemon on its node is not running.
     cluster.lab().kill(&first.node).expect("kill");
     cluster.lab_command("cut", &[&first.node]).ok();
-    eventually_within(Duration::from_secs(60), "it runs on the other node", || {
+    eventually_within(Duration::from_secs(60), "the task is running on the other node", || {
         let old_alive = first.run("true").code == Some(0);
         let running = cluster.running("m1", "db");
         let replaced = running.iter().any(|(_, node)| *node != first.node);
-        assert!(!(replaced && old_alive), "{} runs beside {running:?}", first.task);
-        if replaced { Ok(()) } else { Err(format!("{running:?}, the old one lives: {old_alive}")) }
+        assert!(
+            !(replaced && old_alive),
+            "{} is running concurrently with {running:?}",
+            first.task
+        );
+        if replaced { Ok(()) } else { Err(format!("{running:?}, old task alive: {old_alive}")) }
     });
 }

@@ -1,4 +1,4 @@
-//! `swarmctl` by ssh, with a real server for it on a node.
+//! `swarmctl` over SSH, with a real sshd running on a node.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -8,19 +8,21 @@ use std::process::Command;
 use support::{Cluster, Outcome, binary, find_tool};
 use tempfile::TempDir;
 
-/// A user elsewhere who may log in on m1.
+/// A cluster with sshd on m1, and a remote user authorized to log in.
 struct SshFixture {
     cluster: Cluster,
-    /// All files of the user and of the server.
+    /// Directory for all client and server files.
     home: TempDir,
 }
 
 impl SshFixture {
-    /// None, with a message, if this machine has no server.
+    /// Returns `None` and prints a message if OpenSSH is not installed.
     fn new() -> Option<Self> {
         let (server, client) = (find_tool("sshd")?, find_tool("ssh")?);
-        let fixture =
-            Self { cluster: Cluster::with_busybox(1, 1), home: TempDir::new().expect("a folder") };
+        let fixture = Self {
+            cluster: Cluster::with_busybox(1, 1),
+            home: TempDir::new().expect("failed to create temp directory"),
+        };
         for key in ["host", "user", "stranger"] {
             let mut keygen = Command::new("ssh-keygen");
             keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(fixture.file(key));
@@ -28,7 +30,7 @@ impl SshFixture {
         }
         let home = fixture.home.path().display();
         let bin_dir = binary("swarmctl");
-        let bin_dir = bin_dir.parent().expect("binaries are in a folder").display();
+        let bin_dir = bin_dir.parent().expect("binary should have a parent directory").display();
         fixture.write(
             "sshd_config",
             &format!(
@@ -44,7 +46,7 @@ impl SshFixture {
                  UserKnownHostsFile {home}/known\n"
             ),
         );
-        fs::create_dir(fixture.file("bin")).expect("a folder");
+        fs::create_dir(fixture.file("bin")).expect("failed to create directory");
         let client = client.display();
         let script = format!(
             "#!/bin/sh\necho login >> {home}/logins\n\
@@ -52,7 +54,7 @@ impl SshFixture {
         );
         fixture.write("bin/ssh", &script);
         fs::set_permissions(fixture.file("bin/ssh"), Permissions::from_mode(0o755))
-            .expect("a mode");
+            .expect("failed to set permissions");
         let start = format!("mkdir -p /run/sshd && {} -f {home}/sshd_config", server.display());
         fixture.cluster.on_host("m1", &start).ok();
         Some(fixture)
@@ -63,17 +65,17 @@ impl SshFixture {
     }
 
     fn write(&self, name: &str, text: &str) {
-        fs::write(self.file(name), text).expect("a file");
+        fs::write(self.file(name), text).expect("failed to write file");
     }
 
-    /// The address of m1's daemon by ssh.
+    /// Returns the SSH URL of the daemon on m1.
     fn host(&self) -> String {
-        let socket = self.cluster.lab().env("m1").expect("a node of the lab");
-        let socket = socket.strip_prefix("unix://").expect("a socket");
+        let socket = self.cluster.lab().env("m1").expect("node should exist in the lab");
+        let socket = socket.strip_prefix("unix://").expect("expected a unix socket address");
         format!("ssh://root@{}{socket}", self.cluster.address("m1"))
     }
 
-    /// `swarmctl WORDS` of somebody with this key.
+    /// Runs `swarmctl` with the given SSH key.
     fn ctl(&self, key: &str, args: &[&str]) -> Outcome {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new(binary("swarmctl"));
@@ -97,7 +99,7 @@ impl Drop for SshFixture {
     }
 }
 
-/// Standard error's last line. Before it, ssh or the other host have given the reason.
+/// Returns the last line of stderr of a failed command. Earlier lines are diagnostics from ssh or the remote host.
 fn last_line(outcome: &Outcome) -> &str {
     assert_ne!(outcome.code, Some(0), "{outcome:#?}");
     outcome.stderr.trim_end().lines().last().unwrap_or_default()
@@ -114,21 +116,21 @@ fn context_connects_through_real_sshd() {
     assert_eq!(ctl(&["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
     let outcome = ctl(&["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "echo hi; exit 7"]);
     assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
-    let logins = fs::read_to_string(fixture.file("logins")).expect("somebody has logged in");
-    assert_eq!(logins.lines().count(), 2, "each command logs in once");
+    let logins = fs::read_to_string(fixture.file("logins")).expect("failed to read login log");
+    assert_eq!(logins.lines().count(), 2, "each command should log in once");
 
-    // More than fits into any buffer on the way.
+    // Larger than any intermediate buffer.
     let file = fixture.file("large");
-    fs::write(&file, vec![b'x'; 3 << 20]).expect("a file");
+    fs::write(&file, vec![b'x'; 3 << 20]).expect("failed to write file");
     ctl(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
     ctl(&["cp", path_str(&file), "box:/large"]).ok();
     assert_eq!(ctl(&["exec", "box", "wc", "-c", "/large"]).ok(), "3145728 /large");
     ctl(&["cp", "box:/large", path_str(&fixture.file("back"))]).ok();
-    assert_eq!(fs::read(fixture.file("back")).expect("a copy").len(), 3 << 20);
+    assert_eq!(fs::read(fixture.file("back")).expect("failed to read copied file").len(), 3 << 20);
 }
 
 fn path_str(path_str: &Path) -> &str {
-    path_str.to_str().expect("a plain path")
+    path_str.to_str().expect("path should be valid UTF-8")
 }
 
 #[test]

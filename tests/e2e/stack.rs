@@ -1,11 +1,11 @@
-//! Stacks are deployed from compose files, updated, refused and removed.
+//! Stack deployment from Compose files: create, update, validation and removal.
 
 use std::path::PathBuf;
 
 use support::{Cluster, Outcome, eventually};
 use tempfile::TempDir;
 
-/// A stack of two services that use everything a file can declare.
+/// A two-service stack that uses every kind of Compose object.
 const SHOP: &str = r#"
 services:
   web:
@@ -50,12 +50,12 @@ secrets:
   token: {file: ./token}
 "#;
 
-/// A folder with the stack's files.
+/// Temporary directory with the stack's files.
 struct StackDir(TempDir);
 
 impl StackDir {
     fn new() -> Self {
-        let files = Self(TempDir::new().expect("a folder"));
+        let files = Self(TempDir::new().expect("failed to create temp directory"));
         files.write("settings", "colour=blue\n");
         files.write("token", "open-sesame");
         files.write("compose.yaml", SHOP);
@@ -64,18 +64,18 @@ impl StackDir {
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.0.path().join(name);
-        std::fs::write(&path, text).expect("the folder is writable");
+        std::fs::write(&path, text).expect("failed to write file");
         path
     }
 
-    /// Runs `stack deploy -c compose.yaml FLAGS shop` in this folder.
+    /// Runs `stack deploy -c compose.yaml FLAGS shop` in this directory.
     fn deploy(&self, cluster: &Cluster, flags: &str) -> Outcome {
         let line = format!("swarmctl stack deploy -c compose.yaml {flags} shop");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(self.0.path()))
     }
 }
 
-/// Names of all tasks that have a container.
+/// Returns the names of the service's tasks that have a container.
 fn tasks(cluster: &Cluster, service: &str) -> Vec<String> {
     cluster.service_containers(service).into_iter().map(|container| container.task).collect()
 }
@@ -87,7 +87,7 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
     for object in ["network shop_front", "secret shop_token", "service shop_web"] {
         assert!(output.contains(&format!("Creating {object}")), "{output}");
     }
-    assert_eq!(cluster.running("m1", "shop_web").len(), 2, "deploy has waited");
+    assert_eq!(cluster.running("m1", "shop_web").len(), 2, "deploy should wait for convergence");
     let store = cluster.container("shop_store", "m1");
     assert_eq!(store.run("cat /run/secrets/token; ls -d /data").ok(), "open-sesame/data");
     let web = &cluster.service_containers("shop_web")[0];
@@ -96,7 +96,7 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
     for (from, name) in [(&store, "web"), (web, "store"), (web, "db"), (web, "shop_store")] {
         assert_eq!(from.resolve(name).map(|addresses| addresses.len()), Ok(1), "{name}");
     }
-    eventually("the page is published", || support::get(&cluster.address("w1"), 8090));
+    eventually("the published port responds", || support::get(&cluster.address("w1"), 8090));
     let output = cluster.shell("m1", "swarmctl stack ls --format '{{.Name}} {{.Services}}'").ok();
     assert_eq!(output, "shop 2");
     let services = "swarmctl stack services --format '{{.Name}} {{.Replicas}} {{.Ports}}' shop";
@@ -113,7 +113,7 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
         cluster.shell("m1", "swarmctl network ls -f scope=swarm --format '{{.Name}}'").ok(),
         "ingress"
     );
-    assert_eq!(cluster.shims(), [0; 0], "rm has waited");
+    assert_eq!(cluster.shims(), [0; 0], "rm should wait for containers to stop");
     assert_eq!(cluster.shell("m1", "swarmctl volume ls -q").ok(), "shop_data");
     let outcome = cluster.shell("m1", "swarmctl stack rm shop");
     assert!(outcome.stderr.contains("Nothing found in stack: shop"), "{outcome:?}");
@@ -130,14 +130,14 @@ fn redeploy_updates_only_changed_services() {
     assert_eq!((tasks(&cluster, "shop_web"), tasks(&cluster, "shop_store")), (web, store.clone()));
     let mut command = cluster.shell_command("m1", "swarmctl stack deploy -q -c compose.yaml shop");
     Outcome::run(command.current_dir(files.0.path()).env("GREETING", "good day")).ok();
-    eventually("all its tasks have the new environment", || {
+    eventually("all tasks have the new environment", || {
         cluster.service_containers("shop_web").iter().try_for_each(|container| {
             let environment = container.run("tr '\\0' '\\n' </proc/1/environ").stdout;
             let new = environment.contains("GREETING=good day");
             if new { Ok(()) } else { Err(format!("{container:?}: {environment}")) }
         })
     });
-    assert_eq!(tasks(&cluster, "shop_store"), store, "only the other service has changed");
+    assert_eq!(tasks(&cluster, "shop_store"), store, "an unchanged service should keep its tasks");
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn removes_obsolete_services_only_with_prune() {
     let output = files.deploy(&cluster, "-d --prune").ok();
     assert!(output.contains("Removing service shop_b"), "{output}");
     assert_eq!(cluster.shell("m1", names).ok(), "shop_a");
-    eventually("its container is gone", || {
+    eventually("the container is removed", || {
         let remaining = tasks(&cluster, "shop_b");
         if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
@@ -175,7 +175,7 @@ fn invalid_file_is_rejected_atomically_with_location() {
         ("    environment: {A: \"${MUST:?say what it must be}\"}\n", "say what it must be"),
         ("    environment: {A: \"${MUST\"}\n", "compose.yaml:5:"),
         ("    deploy: {placement: {constraints: [\"node.role\"]}}\n", "node.role"),
-        // These mistakes are found by the managers.
+        // These errors are detected by the managers.
         ("    deploy: {mode: replicated-job, x-schedule: \"61 * * * *\"}\n", "61 * * * *"),
         ("    deploy: {resources: {limits: {memory: 1m}}}\n", "at least 4MiB"),
     ];
@@ -196,7 +196,7 @@ fn invalid_file_is_rejected_atomically_with_location() {
     assert!(outcome.stderr.contains("secret \"key\" is declared as external"), "{outcome:?}");
     for list in ["service ls", "secret ls", "config ls"] {
         let line = format!("swarmctl {list} --format x");
-        assert_eq!(cluster.shell("m1", &line).ok(), "", "nothing was made: {list}");
+        assert_eq!(cluster.shell("m1", &line).ok(), "", "no objects should be created: {list}");
     }
     assert_eq!(
         cluster.shell("m1", "swarmctl network ls -f scope=swarm --format '{{.Name}}'").ok(),
@@ -232,7 +232,7 @@ fn single_deploy_swaps_ports_and_updates_configs() {
     assert_eq!(cluster.shell("m1", ports).ok(), swapped);
     deploy("", "'8312:80'", "two");
     assert_eq!(cluster.shell("m1", ports).ok(), "shop_blue \nshop_green *:8312->80/tcp");
-    eventually("the new page is there", || match support::get(&cluster.address("m1"), 8312)? {
+    eventually("the new content is served", || match support::get(&cluster.address("m1"), 8312)? {
         page if page.contains("two") => Ok(()),
         page => Err(page),
     });
@@ -240,7 +240,7 @@ fn single_deploy_swaps_ports_and_updates_configs() {
 
 #[test]
 fn prunes_config_versions_beyond_rollback_history() {
-    /// Number of former versions of a service.
+    /// Number of previous versions retained per service.
     const HISTORY_LIMIT: usize = 10;
     let cluster = Cluster::with_busybox(1, 0);
     let files = StackDir::new();
@@ -251,13 +251,13 @@ fn prunes_config_versions_beyond_rollback_history() {
         files.write("page", &format!("{version}"));
         files.deploy(&cluster, "-d").ok();
     }
-    eventually("the first versions are gone as soon as their tasks are", || {
+    eventually("the oldest versions are removed after their tasks", || {
         files.deploy(&cluster, "-d").ok();
         let names = cluster.shell("m1", "swarmctl config ls --format '{{.Name}}'").ok();
         if names.lines().count() == HISTORY_LIMIT + 1 { Ok(()) } else { Err(names) }
     });
     cluster.shell("m1", "swarmctl service rollback --detach --to 3 shop_web").ok();
-    eventually("the oldest version that is kept is back", || {
+    eventually("the oldest retained version is restored", || {
         let containers = cluster.service_containers("shop_web");
         let contents = containers.iter().map(|c| c.run("cat /page").stdout);
         let contents: Vec<String> = contents.collect();
@@ -346,8 +346,11 @@ services:
     };
     let nightly = inspect("nightly");
     assert!(nightly.contains("30 2 * * * Europe/Berlin"), "{nightly}");
-    assert!(cluster.service_containers("shop_nightly").is_empty(), "it is not its time");
-    // Another deploy does not reset the number of tasks that the load has required.
+    assert!(
+        cluster.service_containers("shop_nightly").is_empty(),
+        "the job should not run before its scheduled time"
+    );
+    // A redeploy must not reset the replica count of an autoscaled service.
     cluster.shell("m1", "swarmctl service scale -d shop_busy=3").ok();
     cluster.wait_running("m1", "shop_busy", 3);
     files.deploy(&cluster, "-q").ok();

@@ -1,5 +1,5 @@
-//! Networks, secrets and services are removed while tasks that use them are still stopping. The tasks keep everything until
-//! they have ended, but the names are free at once.
+//! Removal of networks, secrets and services while their tasks are still stopping. Tasks keep their resources until they
+//! exit, but the names can be reused immediately.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,19 +11,19 @@ use support::{Cluster, Container, eventually};
 
 use crate::network::page;
 
-/// How long a connection is watched. If it was cut, it fails within this time.
+/// Connect and read timeout. A broken connection fails within this time.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The beginning of a `service create` for a task that ignores SIGTERM.
+/// Creates a service with a task that ignores SIGTERM, and returns its container.
 fn start_ignoring_sigterm(cluster: &Cluster, name: &str, flags: &str) -> Container {
     let command = "busybox sh -c 'trap \"\" TERM; while :; do sleep 1; done'";
     let create = "swarmctl service create -d --stop-grace-period 5m";
     cluster.shell("m1", &format!("{create} --name {name} {flags} {command}")).ok();
     cluster.wait_running("m1", name, 1);
-    cluster.service_containers(name).pop().expect("it runs")
+    cluster.service_containers(name).pop().expect("task should be running")
 }
 
-/// Ends the tasks that ignore SIGTERM.
+/// Kills a task that ignores SIGTERM.
 fn kill_task(container: &Container) {
     kill(Pid::from_raw(container.pid.try_into().unwrap()), Signal::SIGKILL).unwrap();
 }
@@ -44,7 +44,7 @@ fn connect(from: &Container, to: &Container) -> (TcpStream, TcpStream) {
 fn assert_delivers(from: &mut TcpStream, to: &mut TcpStream) {
     from.write_all(b"still here").unwrap();
     let mut received = [0; 10];
-    to.read_exact(&mut received).expect("the connection goes on");
+    to.read_exact(&mut received).expect("connection should remain open");
     assert_eq!(&received, b"still here");
 }
 
@@ -61,7 +61,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
     }
     let far = cluster.container("far", "m1");
     let (mut outbound, mut inbound) = connect(&old, &far);
-    // Another network can have the name at once.
+    // The service name can be reused immediately.
     cluster.shell("m1", "swarmctl service rm leaver").ok();
     cluster.create_idle("leaver", "--network net --constraint node.hostname==m1");
     cluster.wait_running("m1", "leaver", 1);
@@ -74,7 +74,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
             Ok(cluster.service_containers(name)[0].run("hostname").ok())
         );
     }
-    eventually("the name means the new service alone", || {
+    eventually("the name resolves only to the new service", || {
         let resolved = far.resolve("leaver")?;
         let expected = cluster.container("leaver", "m1").resolve("leaver")?;
         if resolved == expected && resolved.len() == 1 {
@@ -83,12 +83,14 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
             Err(format!("{resolved:?} {expected:?}"))
         }
     });
-    // The repair of the node does not take the stopping task for a fault.
+    // Node repair must not treat the stopping task as a fault.
     cluster.shell("m1", "swarmctl doctor").ok();
     kill_task(&old);
-    eventually("it is gone", || match cluster.service_containers("leaver").len() {
-        1 => Ok(()),
-        count => Err(format!("{count} containers")),
+    eventually("the old container is removed", || {
+        match cluster.service_containers("leaver").len() {
+            1 => Ok(()),
+            count => Err(format!("{count} containers")),
+        }
     });
 }
 
@@ -118,9 +120,9 @@ fn network_can_be_recreated_while_tasks_are_stopping() {
     let client = cluster.container("client", "m1");
     let web = client.resolve("web").unwrap().pop_first().unwrap();
     page(&client, &web).unwrap();
-    assert!(client.resolve("on-w1").is_err(), "the two networks have nothing in common");
+    assert!(client.resolve("on-w1").is_err(), "the old and new networks should be isolated");
     old.iter().for_each(kill_task);
-    eventually("only what is new is left", || match cluster.shims().len() {
+    eventually("only the new containers remain", || match cluster.shims().len() {
         2 => Ok(()),
         count => Err(format!("{count} containers")),
     });

@@ -1,4 +1,4 @@
-//! testcontainers, by which tests of others start the servers that they need.
+//! Compatibility with the Testcontainers library.
 
 use std::process::Command;
 
@@ -13,11 +13,11 @@ fn starts_database_container_and_cleans_up() {
     let mut test = Command::new(python);
     test.arg(workspace().join("tests/e2e/testcontainers/database.py"));
     test.env("DOCKER_HOST", format!("unix://{}", cluster.docker_socket("m1").display()));
-    // Published ports are those of the lab's host, and what removes forgotten containers is an image from the internet.
+    // Ports are published on the lab host. Ryuk, the container reaper, is disabled because its image requires internet access.
     test.env("TESTCONTAINERS_HOST_OVERRIDE", cluster.address("m1"));
     test.env("TESTCONTAINERS_RYUK_DISABLED", "true");
     assert_eq!(Outcome::run(&mut test).ok(), "500500");
-    eventually("its container is gone", || match cluster.shims() {
+    eventually("the container is removed", || match cluster.shims() {
         shims if shims.is_empty() => Ok(()),
         shims => Err(format!("{shims:?}")),
     });

@@ -1,4 +1,4 @@
-//! `top` shows the cluster on a terminal, and obeys keys. The terminal is one of `tmux`, which knows what is on it.
+//! Rendering and key bindings of `top`. The tests run it in `tmux`, which can capture the screen contents.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -6,21 +6,21 @@ use std::process::Command;
 use support::{Cluster, Outcome, eventually, find_tool};
 use tempfile::TempDir;
 
-/// What is shown stays when its program has ended, and has all lines.
+/// Keeps the pane after its command exits, and hides the status bar so that all lines are usable.
 const TMUX_CONFIG: &str = "set -g remain-on-exit on\nset -g status off\n";
 
-/// A terminal with a program on it. Both end when this is dropped.
+/// A tmux session running one command. Both are terminated on drop.
 struct Screen {
     tmux: PathBuf,
     dir: TempDir,
 }
 
 impl Screen {
-    /// Runs `command` on 24 lines of 80 columns.
+    /// Runs `command` in an 80x24 terminal.
     fn run(tmux: PathBuf, command: &Command) -> Self {
-        let screen = Self { tmux, dir: TempDir::new().expect("a folder") };
+        let screen = Self { tmux, dir: TempDir::new().expect("failed to create temp directory") };
         let settings = screen.dir.path().join("settings");
-        std::fs::write(&settings, TMUX_CONFIG).expect("writable");
+        std::fs::write(&settings, TMUX_CONFIG).expect("failed to write tmux config");
         let mut start = screen.command(&["new-session", "-d", "-x", "80", "-y", "24"]);
         start.arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
@@ -37,19 +37,19 @@ impl Screen {
         let mut command = Command::new(&self.tmux);
         let file = |name| self.dir.path().join(name);
         command.arg("-S").arg(file("socket")).arg("-f").arg(file("settings")).args(args);
-        // What runs in another tmux is told so.
+        // `TMUX` is set if the tests themselves run inside tmux.
         command.env_remove("TMUX").env("TERM", "xterm");
         command
     }
 
-    /// Presses keys, which have the names that tmux gives them.
+    /// Sends keys, specified by their tmux names.
     fn press(&self, keys: &[&str]) {
         Outcome::run(&mut self.command(&[&["send-keys"], keys].concat())).ok();
     }
 
-    /// Waits until all these texts are on the screen together.
+    /// Waits until the screen contains all of `texts` at the same time.
     fn wait_for_text(&self, texts: &[&str]) {
-        eventually(&format!("the screen shows {texts:?}"), || {
+        eventually(&format!("the screen contains {texts:?}"), || {
             let screen = Outcome::run(&mut self.command(&["capture-pane", "-p"])).ok();
             if texts.iter().all(|text| screen.contains(text)) { Ok(()) } else { Err(screen) }
         });
@@ -80,7 +80,7 @@ fn displays_cluster_and_handles_key_bindings() {
     screen.wait_for_text(&["tasks 3/3 running", "web.3", "web.3: running on"]);
     cluster.wait_running("m1", "web", 3);
 
-    // One of its tasks, a shell there, and back.
+    // Select a task, open a shell in it, and return.
     screen.press(&["Enter"]);
     screen.wait_for_text(&["1/3, of web"]);
     screen.press(&["/", "b.2", "Enter"]);
@@ -97,7 +97,7 @@ fn displays_cluster_and_handles_key_bindings() {
     screen.press(&["C-c"]);
     screen.wait_for_text(&["1/1, of web, with \"b.2\""]);
 
-    // A node is drained after a yes.
+    // Draining a node requires confirmation.
     screen.press(&["1", "End", "d"]);
     screen.wait_for_text(&["drain w1, so that its tasks go elsewhere? y/n"]);
     screen.press(&["y"]);
@@ -111,7 +111,7 @@ fn displays_cluster_and_handles_key_bindings() {
     Outcome::run(&mut screen.command(&["resize-window", "-x", "20", "-y", "24"])).ok();
     screen.wait_for_text(&["this terminal is too"]);
     screen.press(&["q"]);
-    eventually("it has ended", || {
+    eventually("top has exited", || {
         let query = ["display-message", "-p", "#{pane_dead}"];
         let pane_dead = Outcome::run(&mut screen.command(&query)).ok();
         if pane_dead == "1" { Ok(()) } else { Err(pane_dead) }

@@ -1,4 +1,4 @@
-//! The web page: driven by its requests, and by people's browser if there is one.
+//! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -9,15 +9,15 @@ use std::time::Duration;
 use support::{Cluster, Outcome, binary, eventually, find_tool, workspace};
 use tempfile::TempDir;
 
-/// A stream of events that is silent for so long has ended.
+/// Read timeout after which an idle event stream is considered closed.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `swarmctl ui` while it runs.
+/// A running `swarmctl ui` process.
 struct WebUi {
     process: Child,
-    /// As it is printed.
+    /// Login link printed by the process.
     link: String,
-    /// As `HOST:PORT`.
+    /// Listen address in `HOST:PORT` form.
     host: String,
     cookie: String,
     page_key: String,
@@ -31,38 +31,41 @@ impl Drop for WebUi {
 }
 
 impl WebUi {
-    /// Starts it, without using its link.
+    /// Starts the process without logging in.
     fn serve(command: &mut Command) -> Self {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut process = command.spawn().expect("it starts");
+        let mut process = command.spawn().expect("failed to spawn swarmctl ui");
         let mut link = String::new();
-        let output = process.stdout.take().expect("its output");
-        BufReader::new(output).read_line(&mut link).expect("a line");
+        let output = process.stdout.take().expect("stdout should be piped");
+        BufReader::new(output).read_line(&mut link).expect("failed to read login link");
         let link = link.trim().to_owned();
-        let host = link.split('/').nth(2).expect("an address").to_owned();
+        let host = link.split('/').nth(2).expect("link should contain an address").to_owned();
         Self { process, link, host, cookie: String::new(), page_key: String::new() }
     }
 
-    /// Starts it and logs in.
+    /// Starts the process and logs in.
     fn open(command: &mut Command) -> Self {
         let mut ui = Self::serve(command);
-        let (head, body) = ui.request("GET", &ui.login_path(), &[], "").expect("the link lets in");
+        let (head, body) =
+            ui.request("GET", &ui.login_path(), &[], "").expect("login should succeed");
         let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "));
-        let cookie = cookie.and_then(|cookie| cookie.split(';').next()).expect("a cookie");
+        let cookie = cookie
+            .and_then(|cookie| cookie.split(';').next())
+            .expect("response should set a cookie");
         ui.cookie = cookie.to_owned();
         let key = body.split("data-page-key=\"").nth(1).and_then(|rest| rest.split('"').next());
         key.unwrap_or("1").clone_into(&mut ui.page_key);
         ui
     }
 
-    /// That of the link.
+    /// Returns the path and query of the login link.
     fn login_path(&self) -> String {
-        self.link.split_once(&self.host).expect("it has the address").1.to_owned()
+        self.link.split_once(&self.host).expect("link should contain the host").1.to_owned()
     }
 
     fn send(&self, method: &str, path: &str, headers: &[&str], body: &str) -> TcpStream {
-        let mut stream = TcpStream::connect(&self.host).expect("it listens");
-        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("a deadline");
+        let mut stream = TcpStream::connect(&self.host).expect("failed to connect");
+        stream.set_read_timeout(Some(READ_TIMEOUT)).expect("failed to set read timeout");
         let mut head = format!("{method} {path} HTTP/1.0\r\nCookie: {}\r\n", self.cookie);
         if !headers.iter().any(|header| header.starts_with("Host:")) {
             head += &format!("Host: {}\r\n", self.host);
@@ -71,11 +74,12 @@ impl WebUi {
             head += &format!("{header}\r\n");
         }
         let length = body.len();
-        write!(stream, "{head}Content-Length: {length}\r\n\r\n{body}").expect("it reads");
+        write!(stream, "{head}Content-Length: {length}\r\n\r\n{body}")
+            .expect("failed to send request");
         stream
     }
 
-    /// Head and body of an answer, or the status of a refusal.
+    /// Sends a request and returns the response head and body. Fails with the status code if it is not 200.
     fn request(
         &self,
         method: &str,
@@ -86,16 +90,16 @@ impl WebUi {
         let mut response = String::new();
         let mut stream = self.send(method, path, headers, body);
         stream.read_to_string(&mut response).map_err(|error| error.to_string())?;
-        let (head, body) = response.split_once("\r\n\r\n").ok_or("no answer")?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or("no response")?;
         let status = head.split(' ').nth(1).unwrap_or_default();
         if status == "200" { Ok((head.into(), body.into())) } else { Err(status.into()) }
     }
 
     fn get(&self, path: &str) -> String {
-        self.request("GET", path, &[], "").expect("a page").1
+        self.request("GET", path, &[], "").expect("request should succeed").1
     }
 
-    /// Does something as the page's script does it.
+    /// Posts an action with the page key, like the UI's JavaScript.
     fn post_action(&self, path: &str, body: &str) -> Result<String, String> {
         self.post(path, &self.page_key, body)
     }
@@ -115,7 +119,11 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
     cluster.create_idle("web", "--replicas 2");
     cluster.wait_running("m1", "web", 2);
     let ui = WebUi::open(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    assert_eq!(ui.request("GET", &ui.login_path(), &[], ""), Err("403".into()), "it was used");
+    assert_eq!(
+        ui.request("GET", &ui.login_path(), &[], ""),
+        Err("403".into()),
+        "link should be single-use"
+    );
     let map = ui.get("/");
     assert!(map.contains("aria-label=\"web.2, running\""), "{map}");
     assert!(ui.get("/service/web").contains("2/2"));
@@ -131,7 +139,7 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
 
     assert_eq!(ui.post_action(scale, "value=3"), Ok("web is scaled to 3".into()));
     cluster.wait_running("m1", "web", 3);
-    eventually("the page shows it", || {
+    eventually("the UI shows the new replica count", || {
         let html = ui.get("/service/web");
         if html.contains("3/3") { Ok(()) } else { Err(html) }
     });
@@ -150,12 +158,15 @@ fn deploy_requires_page_key_and_blocks_local_data() {
         let file = format!("{{{service}, configs: {{c: {{{source}}}}}}}");
         assert_eq!(ui.post_action("/deploy", &form(&file)), Err("422".into()), "{source}");
     }
-    ui.post_action("/deploy", &form(service)).expect("it is deployed");
+    ui.post_action("/deploy", &form(service)).expect("deploy should succeed");
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     let env = cluster.ctl("m1", &["service", "inspect", "-f", format, "shop_web"]).ok();
     assert_eq!(env, "[B= LEAK]");
-    assert!(!ui.get("/service/shop_web").contains("LEAK"), "the cookie alone shows no spec");
-    ui.post_action("/logout", "").expect("it logs out");
+    assert!(
+        !ui.get("/service/shop_web").contains("LEAK"),
+        "the cookie alone should not expose the spec"
+    );
+    ui.post_action("/logout", "").expect("logout should succeed");
     assert_eq!(ui.request("GET", "/", &[], ""), Err("401".into()));
 }
 
@@ -174,18 +185,21 @@ fn compose_expansion_bomb_hits_memory_limit() {
         "Content-Type: application/x-www-form-urlencoded",
     ];
     let mut response = String::new();
-    ui.send("POST", "/deploy", &headers, &body).read_to_string(&mut response).expect("a response");
+    ui.send("POST", "/deploy", &headers, &body)
+        .read_to_string(&mut response)
+        .expect("failed to read response");
     assert!(response.contains("its limits are 1024 MiB of memory"), "{response}");
 }
 
 #[test]
 fn login_link_is_passed_in_private_file() {
     let cluster = Cluster::new(1, 0);
-    let home = TempDir::new().expect("a directory");
+    let home = TempDir::new().expect("failed to create temp directory");
     let (opener, argument) = (home.path().join("xdg-open"), home.path().join("argument"));
     let script = format!("#!/bin/sh\nprintf %s \"$*\" > {}\n", argument.display());
-    std::fs::write(&opener, script).expect("writable");
-    std::fs::set_permissions(&opener, PermissionsExt::from_mode(0o755)).expect("executable");
+    std::fs::write(&opener, script).expect("failed to write script");
+    std::fs::set_permissions(&opener, PermissionsExt::from_mode(0o755))
+        .expect("failed to make script executable");
     let mut command = cluster.ctl_command("m1", &["ui"]);
     let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap_or_default());
     let ui = WebUi::serve(command.env("PATH", path).env("TMPDIR", home.path()));
@@ -202,7 +216,7 @@ fn login_link_is_passed_in_private_file() {
 fn live_view_survives_manager_failover_and_reports_staleness() {
     let flags = "--docker-api-tcp 0.0.0.0:2376";
     let cluster = Cluster::with_flags(3, 0, flags);
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("failed to create temp directory");
     let create = "swarmctl client create --role admin anna";
     Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
     let ctl = |args: &[&str]| {
@@ -212,34 +226,38 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         command
     };
     Outcome::run(&mut ctl(&["context", "import", "anna", "anna.dockercontext"])).ok();
-    eventually("the client is served", || {
+    eventually("the client is authorized", || {
         let outcome = Outcome::run(&mut ctl(&["--context", "anna", "node", "ls"]));
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
     });
     let ui = WebUi::open(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
     let html = ui.get("/services");
     let state = html.split("data-state=\"").nth(1).and_then(|rest| rest.split('"').next());
-    let path = format!("/live?page=/services&state={}", state.expect("a state"));
+    let path =
+        format!("/live?page=/services&state={}", state.expect("page should contain a state"));
     let events = BufReader::new(ui.send("GET", &path, &[], ""));
-    let mut data = events.lines().map(|line| line.expect("it goes on"));
+    let mut data = events.lines().map(|line| line.expect("event stream should remain open"));
     let mut until = |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
     let is_fresh =
         |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"why\":\"\"");
-    until(&is_fresh).expect("it is confirmed");
-    let leader = cluster.leader("m1").expect("a leader");
-    let other = ["m1", "m2", "m3"].into_iter().find(|node| *node != leader).expect("another");
+    until(&is_fresh).expect("expected an up-to-date status");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
+    let other = ["m1", "m2", "m3"]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("cluster should have a follower");
     let create = ["service", "create", "-d", "--name", "late", "busybox", "sleep", "1000"];
     let on_action = |action: &str| match action {
         "end the leader" => {
-            cluster.lab().kill(&leader).expect("it runs");
-            eventually("another manager leads", || {
+            cluster.lab().kill(&leader).expect("node should be running");
+            eventually("a new leader is elected", || {
                 let outcome = cluster.ctl(other, &create);
                 if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
             });
         }
-        "end another manager" => cluster.lab().kill(other).expect("it runs"),
+        "end another manager" => cluster.lab().kill(other).expect("node should be running"),
         "start it again" => {
-            cluster.lab().start(other).expect("it starts");
+            cluster.lab().start(other).expect("failed to start node");
         }
         _ => panic!("{action}"),
     };
@@ -247,12 +265,12 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
     if !run_browser("stay", &browser_ui.link, &[], on_action) {
         on_action("end the leader");
     }
-    until(&|line| line.contains("/service/late")).expect("the page shows it");
-    until(&is_fresh).expect("it is confirmed again");
+    until(&|line| line.contains("/service/late")).expect("new service should appear");
+    until(&is_fresh).expect("expected an up-to-date status after failover");
 }
 
-/// What people do with the page, in their browser: see `ui/browser.py`. Whatever it asks for meanwhile, `help` does. Returns
-/// whether there is a browser.
+/// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the script requests.
+/// Returns whether a browser is available.
 fn run_browser(
     scenario: &str,
     address: &str,
@@ -264,17 +282,20 @@ fn run_browser(
     let mut test = Command::new(python);
     test.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser);
     test.args([scenario, address]).args(extra_args).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut test = test.spawn().expect("it starts");
-    let stdout = BufReader::new(test.stdout.take().expect("its output"));
-    stdout.lines().for_each(|line| on_action(&line.expect("a line")));
-    assert!(test.wait().expect("it ends").success(), "{scenario}: see its error above");
+    let mut test = test.spawn().expect("failed to spawn browser script");
+    let stdout = BufReader::new(test.stdout.take().expect("stdout should be piped"));
+    stdout.lines().for_each(|line| on_action(&line.expect("failed to read line")));
+    assert!(
+        test.wait().expect("failed to wait for browser script").success(),
+        "{scenario} failed; see the error above"
+    );
     true
 }
 
 #[test]
 fn browser_shows_rescheduling_logs_and_terminal() {
     let cluster = Cluster::with_busybox(1, 2);
-    // Would be a script if the page took it for more than text.
+    // XSS payload that would execute if the UI did not escape it.
     let payload = "<img src=x onerror=alert(1)>";
     let command = format!("busybox sh -c 'while echo \"{payload}\"; do sleep 1; done'");
     let flags = format!("--replicas 3 --label 'note={payload}'");
@@ -285,7 +306,7 @@ fn browser_shows_rescheduling_logs_and_terminal() {
     let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     run_browser("use", &ui.link, &[], |action| {
         assert_eq!(action, "cut w2");
-        cluster.lab().cut("w2").expect("a node");
+        cluster.lab().cut("w2").expect("failed to partition node");
     });
 }
 
@@ -299,7 +320,7 @@ fn browser_deploys_and_drains_with_keyboard_only() {
 #[test]
 fn browser_logs_in_with_client_context_file() {
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("failed to create temp directory");
     let create = "swarmctl client create --role viewer guest";
     Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
     let file = home.path().join("guest.dockercontext").display().to_string();

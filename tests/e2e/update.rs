@@ -1,15 +1,15 @@
-//! Rolling updates: their order and delay, and what happens when new tasks fail.
+//! Rolling updates: order, delay and failure handling.
 
 use support::{Cluster, eventually};
 
-/// A script that writes the start and the end of a task of version `$V` to a volume that all tasks share.
+/// Arguments for a task that logs its start and stop, with version `$V`, to a volume shared by all tasks.
 const JOURNAL: &str = "--mount type=volume,source=journal,target=/j busybox sh -c \
     'echo start $V >>/j/log; trap \"echo stop $V >>/j/log; exit 0\" TERM; \
      while :; do sleep 0.05; done'";
 
-/// Reads the volume by any running container.
+/// Reads the journal through any running container.
 fn journal(cluster: &Cluster) -> Vec<String> {
-    let output = eventually("a container shows the journal", || {
+    let output = eventually("a container returns the journal", || {
         let all = cluster.service_containers("web");
         let mut outcomes = all.iter().map(|container| container.run("cat /j/log"));
         outcomes.find(|output| output.code == Some(0)).ok_or(format!("{all:?}"))
@@ -25,7 +25,7 @@ fn create(cluster: &Cluster, flags: &str) {
     cluster.shell("m1", &line).ok();
 }
 
-/// Updates the service so that each new task fails.
+/// Update that causes every new task to fail.
 const FAILING_UPDATE: &str = "swarmctl service update --args 'sh -c \"exit 1\"' web";
 
 #[test]
@@ -63,7 +63,7 @@ fn update_respects_parallelism() {
         min_running = min_running.min(running);
     }
     assert_eq!(running, 6, "{log:?}");
-    assert_eq!(min_running, 4, "two at once, not one, not three: {log:?}");
+    assert_eq!(min_running, 4, "expected exactly two tasks to update concurrently: {log:?}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 4 --update-failure-action pause");
     cluster.wait_running("m1", "web", 4);
-    // A task that has started lets the next slot begin after the delay, even if it fails soon.
+    // Once a task has started, the next slot is updated after the delay, even if the task fails soon afterward.
     let flags = "update --update-monitor 5s --update-delay 5s ";
     let failed = cluster.shell("m1", &FAILING_UPDATE.replace("update ", flags));
     assert_eq!(failed.code, Some(1), "{failed:?}");
@@ -80,7 +80,7 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
     assert_eq!(cluster.running("m1", "web").len(), 3);
     let state = "swarmctl service inspect --format '{{.UpdateStatus.State}}' web";
     assert_eq!(cluster.shell("m1", state).ok(), "paused");
-    // An update that corrects the fault is not blocked.
+    // A paused update does not block a corrective one.
     cluster.shell("m1", "swarmctl service rollback web").ok();
     assert_eq!(cluster.running("m1", "web").len(), 4);
     assert!(journal(&cluster).iter().all(|line| line.ends_with("old")));
@@ -109,7 +109,7 @@ fn failed_update_continues_when_configured() {
     let cluster = Cluster::with_busybox(1, 0);
     create(&cluster, "--replicas 2 --update-failure-action continue --restart-delay 10ms");
     cluster.wait_running("m1", "web", 2);
-    // The first task of each slot fails. The volume records which slots had one.
+    // The first task in each slot fails. The volume records the slots that have already failed.
     let flaky = "swarmctl service update --update-monitor 500ms --env-add V=new --args \
         'sh -c \"mkdir /j/$(hostname | cut -c1) && exit 1; exec sleep 1000\"' \
         --hostname '{{.Task.Slot}}' --stop-signal KILL web";
@@ -140,7 +140,7 @@ fn invalid_image_or_command_keeps_old_task_running() {
         assert!(cluster.service_containers("web").iter().any(|c| c.task == before), "{typo}");
         cluster.shell("m1", "swarmctl service rollback web").ok();
     }
-    // The new task gets the port when the old one has stopped.
+    // The new task binds the port after the old task has stopped.
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
     assert_eq!(journal(&cluster), ["start old", "stop old", "start new"]);
 }

@@ -1,19 +1,19 @@
-//! Containers with user namespaces of their own.
+//! Containers with private user namespaces.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use support::{Cluster, Container, eventually, get};
 
-/// The user id of a container's first process on the host.
+/// Returns the host UID of a container's main process.
 fn host_uid(container: &Container) -> u32 {
-    fs::metadata(format!("/proc/{}", container.pid)).expect("it runs").uid()
+    fs::metadata(format!("/proc/{}", container.pid)).expect("process should be running").uid()
 }
 
 #[test]
 fn private_userns_supports_ports_health_checks_and_net_admin() {
     let cluster = Cluster::with_busybox(1, 0);
-    // One service has a port below 1024, another user, a health check, names and the capability to change the network.
+    // A single service covers a privileged port, a non-root user, a health check, DNS and `CAP_NET_ADMIN`.
     let line = "ip link add left type veth peer name right && ip link set left up && \
                 mkdir -p /www && echo mine > /www/index.html && \
                 exec httpd -f -p 80 -u 33:33 -h /www";
@@ -26,22 +26,22 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
     let first = cluster.container("site", "m1");
     assert!(host_uid(&first) >= 1 << 16, "{}", host_uid(&first));
     let page = || get(&cluster.address("m1"), 8080);
-    assert_eq!(eventually("it answers", page), "mine\n");
-    // The container keeps running with the next daemon, which goes on with its health check.
+    assert_eq!(eventually("the service responds", page), "mine\n");
+    // The container survives a daemon restart, and the new daemon resumes its health check.
     cluster.lab().kill("m1").expect("kill");
     cluster.lab().start("m1").expect("start");
-    eventually("the daemon is back", || match cluster.ctl("m1", &["node", "ls"]).code {
+    eventually("the daemon has restarted", || match cluster.ctl("m1", &["node", "ls"]).code {
         Some(0) => Ok(()),
         _ => Err(String::new()),
     });
     cluster.wait_running("m1", "site", 1);
     assert_eq!(cluster.container("site", "m1").pid, first.pid);
     assert_eq!(page().unwrap_or_default(), "mine\n");
-    // The same volume is used without a user namespace.
+    // Reuse the same volume without a user namespace.
     cluster.shell("m1", "swarmctl service update --userns host site").ok();
     let second = cluster.container("site", "m1");
-    assert_eq!(host_uid(&second), 33, "as the server is told to run");
-    assert_eq!(eventually("it answers", page), "mine\n");
+    assert_eq!(host_uid(&second), 33, "expected the UID passed to httpd");
+    assert_eq!(eventually("the service responds", page), "mine\n");
     assert_eq!(second.run("stat -c %u:%g /www/index.html").ok(), "0:0");
 }
 

@@ -1,8 +1,8 @@
-//! Measures the memory of the process that keeps the sockets of Docker's API, and how long clients wait for long lists: all
-//! services of a cluster, and all containers of a node.
-//! Prints a line per figure for `cargo xtask bench api`: its name, unit and values, with tabs between. Needs root, and the
-//! programs in `SWARM_BIN_DIR`. Other numbers of services and containers may be given as words.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+//! Measures the memory of the socket keeper process and the Docker API latency of large lists: all services in a cluster
+//! and all containers on a node. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench
+//! api`. Requires root and the binaries in `SWARM_BIN_DIR`. Optional arguments override the number of services and
+//! containers.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};
 
@@ -12,27 +12,28 @@ use support::{Cluster, eventually_within};
 
 const SERVICES: usize = 1_000;
 const CONTAINERS: usize = 500;
-/// How often each list is asked for.
+/// Number of requests per list.
 const REQUESTS: usize = 30;
-/// How long all containers may take to start.
+/// Timeout for all containers to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// It has addresses for all containers.
+/// Creates a network with enough addresses for all containers.
 const CREATE_NETWORK: &str = "swarmctl network create --subnet 10.64.0.0/16 net";
 
 fn main() {
-    let mut sizes = std::env::args().skip(1).map(|arg| arg.parse().expect("a number"));
+    let mut sizes = std::env::args().skip(1).map(|arg| arg.parse().expect("expected a number"));
     let services = sizes.next().unwrap_or(SERVICES);
     let containers = sizes.next().unwrap_or(CONTAINERS);
     let cluster = Cluster::with_busybox(1, 0);
     let docker = Docker::new(&cluster.docker_socket("m1"));
-    println!("memory of the process that keeps its sockets\tMB\t{:.2}", keeper_memory_mb(&cluster));
+    println!("socket keeper memory\tMB\t{:.2}", keeper_memory_mb(&cluster));
     cluster.shell("m1", CREATE_NETWORK).ok();
     cluster.create_idle("many", &format!("--network net --replicas {containers}"));
     for number in 1..services {
-        let response = docker.post("/services/create", &service(number)).expect("an answer");
+        let response =
+            docker.post("/services/create", &service(number)).expect("request should succeed");
         assert_eq!(response.status, 201, "{}", response.body);
     }
-    eventually_within(START_TIMEOUT, "all containers run", || {
+    eventually_within(START_TIMEOUT, "all containers are running", || {
         match docker.get("/containers/json")?.body.as_array().map_or(0, Vec::len) {
             count if count == containers => Ok(()),
             count => Err(format!("{count} of {containers}")),
@@ -42,16 +43,20 @@ fn main() {
     measure(&docker, &format!("list {containers} containers"), "/containers/json");
 }
 
-/// The memory of that process on m1.
+/// Returns the PSS of the socket keeper on m1, in MB.
 fn keeper_memory_mb(cluster: &Cluster) -> f64 {
-    let process = cluster.process("m1", "swarmd-sockets").expect("it runs");
-    let text = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup")).expect("its share");
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).expect("its share");
-    let kib: f64 = line.trim().trim_end_matches(" kB").parse().expect("a number of KiB");
+    let process = cluster.process("m1", "swarmd-sockets").expect("socket keeper should be running");
+    let text = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup"))
+        .expect("failed to read smaps_rollup");
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("Pss:"))
+        .expect("smaps_rollup should contain Pss");
+    let kib: f64 = line.trim().trim_end_matches(" kB").parse().expect("expected a size in KiB");
     kib * 1024.0 / 1e6
 }
 
-/// A service as stacks have them, without tasks.
+/// Returns the spec of a typical stack service with zero replicas.
 fn service(number: usize) -> Value {
     let name = format!("shop_{number}");
     json!({
@@ -77,11 +82,11 @@ fn service(number: usize) -> Value {
     })
 }
 
-/// Prints the milliseconds of each answer.
+/// Prints the latency of each request in milliseconds.
 fn measure(docker: &Docker, label: &str, path: &str) {
     let time = |_| {
         let start = Instant::now();
-        let response = docker.get_raw(path).expect("an answer");
+        let response = docker.get_raw(path).expect("request should succeed");
         let time = start.elapsed().as_secs_f64() * 1000.0;
         assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
         format!("{time:.1}")

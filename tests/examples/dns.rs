@@ -1,9 +1,8 @@
-//! Measures how soon a change of services is seen in the answers of every node's resolver: three
-//! managers in a lab, a container on each that asks all the time. The clock starts before the
-//! command that makes the change, so the commit itself is in the figures. Prints a line per figure
-//! for `cargo xtask bench names`: its name, unit and values, with tabs between. Needs root, and the
-//! programs in `SWARM_BIN_DIR`.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+//! Measures DNS propagation latency: the time until a service change is visible in every node's resolver. Uses a lab of
+//! three managers, each with a container that queries continuously. Timing starts before the command is run, so it
+//! includes the Raft commit. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench dns`.
+//! Requires root and the binaries in `SWARM_BIN_DIR`.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -12,9 +11,9 @@ use std::time::{Duration, Instant};
 use support::{Cluster, eventually};
 
 const NODES: u8 = 3;
-/// Enough for a 99th percentile over all nodes.
+/// Enough samples for a 99th percentile across all nodes.
 const NEW_NAMES: usize = 100;
-/// What fits an answer of 512 bytes.
+/// Number of records that fit in a 512-byte DNS response.
 const TASKS: usize = 20;
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESOLVER: &str = "127.0.0.11:53";
@@ -35,7 +34,7 @@ fn main() {
             format!("swarmctl service create -d --name {name} --network net --replicas 0 busybox");
         add_latencies.extend(measure_propagation(&cluster, &create, &nodes, &name, 1));
     }
-    eventually("every task is named", || {
+    eventually("every task has a DNS record", || {
         match nodes.iter().all(|n| n.count("tasks.web") == Some(TASKS)) {
             true => Ok(()),
             false => Err(String::new()),
@@ -52,11 +51,11 @@ fn main() {
             replicas,
         ));
     }
-    print("a new service is named on a node", add_latencies);
-    print("a task that is to stop is named no more on a node", remove_latencies);
+    print("DNS record of a new service appears on a node", add_latencies);
+    print("DNS record of a stopping task is removed on a node", remove_latencies);
 }
 
-/// Milliseconds from the start of `command` until each node's resolver has `wanted` addresses for `name`.
+/// Returns the milliseconds from the start of `command` until each node's resolver returns `expected` addresses for `name`.
 fn measure_propagation(
     cluster: &Cluster,
     command: &str,
@@ -69,7 +68,7 @@ fn measure_propagation(
         while node.count(name) != Some(expected) {
             assert!(
                 start.elapsed() < PROPAGATION_TIMEOUT,
-                "{name} has not {expected} addresses: {command}"
+                "{name} does not have {expected} addresses: {command}"
             );
         }
         start.elapsed().as_secs_f64() * 1000.0
@@ -83,13 +82,13 @@ fn measure_propagation(
 
 fn print(label: &str, mut times: Vec<f64>) {
     times.sort_by(f64::total_cmp);
-    for (percentile, name) in [(50, "p50"), (99, "p99"), (100, "most")] {
+    for (percentile, name) in [(50, "p50"), (99, "p99"), (100, "max")] {
         let time = times[(times.len() * percentile / 100).min(times.len() - 1)];
         println!("{label}, {name}\tms\t{time:.1}");
     }
 }
 
-/// The resolver of a container, asked from within its network.
+/// Client for a container's DNS resolver, bound inside the container's network namespace.
 struct Resolver(UdpSocket);
 
 impl Resolver {
@@ -97,27 +96,27 @@ impl Resolver {
         let container = cluster.container("client", node);
         let socket = container.in_network(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
         socket.connect(RESOLVER).unwrap();
-        // Also the pause between two questions where the answer is slow to come.
+        // Also the retry interval when a response is slow.
         socket.set_read_timeout(Some(Duration::from_millis(2))).unwrap();
         Self(socket)
     }
 
-    /// How many addresses `name` has; `None` while there is no answer.
+    /// Returns the number of addresses for `name`, or `None` on timeout.
     fn count(&self, name: &str) -> Option<usize> {
         std::thread::park_timeout(Duration::from_millis(1));
-        // An id, recursion wanted, one question.
+        // Header: ID 1, recursion desired, one question.
         let mut query = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for label in name.split('.') {
             query.push(u8::try_from(label.len()).unwrap());
             query.extend_from_slice(label.as_bytes());
         }
-        // The root; type A, class IN.
+        // Root label, type A, class IN.
         query.extend([0, 0, 1, 0, 1]);
         self.0.send(&query).unwrap();
         let mut response = [0; 512];
         loop {
             match self.0.recv(&mut response) {
-                // One to an earlier question may come late.
+                // Ignore late responses to earlier queries.
                 Ok(size) if response[..size][12..].starts_with(&query[12..]) => {
                     return Some(usize::from(u16::from_be_bytes([response[6], response[7]])));
                 }

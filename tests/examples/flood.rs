@@ -1,7 +1,7 @@
-//! Floods a manager as an anonymous peer, as a viewer and through the read-only socket, all at once. Prints a line per figure for
-//! `cargo xtask bench flood` and exits with an error if a target is missed. Needs root, and the programs in `SWARM_BIN_DIR`. The
-//! only argument is the duration in seconds.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+//! Floods a manager concurrently as an anonymous peer, as a viewer and through the read-only socket. Prints one line per
+//! metric for `cargo xtask bench flood` and exits with an error if a target is missed. Requires root and the binaries in
+//! `SWARM_BIN_DIR`. The only argument is the duration in seconds.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ const WORKERS: [&str; 2] = ["w1", "w2"];
 const SESSION_STARTED: &str = "session opened";
 
 fn main() -> ExitCode {
-    let seconds = std::env::args().nth(1).map(|arg| arg.parse().expect("a number of seconds"));
+    let seconds =
+        std::env::args().nth(1).map(|arg| arg.parse().expect("expected a number of seconds"));
     let duration = Duration::from_secs(seconds.unwrap_or(DEFAULT_SECONDS));
     let cluster = Cluster::with_flags(1, 2, "--docker-api-tcp 0.0.0.0:2376");
     cluster.create_idle("idle", "--replicas 6");
@@ -64,7 +65,9 @@ fn main() -> ExitCode {
 }
 
 fn session_count(cluster: &Cluster) -> usize {
-    let log = |node| std::fs::read_to_string(cluster.lab().log(node).unwrap()).expect("a log");
+    let log = |node| {
+        std::fs::read_to_string(cluster.lab().log(node).unwrap()).expect("failed to read log")
+    };
     WORKERS.into_iter().map(|node| log(node).matches(SESSION_STARTED).count()).sum()
 }
 

@@ -1,5 +1,5 @@
-//! Records what an engine answers to the questions of `tests/docker-engine/scenario.jsonl`. It must be the only manager of a new
-//! swarm, and have an image `busybox:latest`.
+//! Records an engine's responses to the requests in `tests/docker-engine/scenario.jsonl`. The engine must be the only
+//! manager of a new swarm and have the image `busybox:latest`.
 //!
 //! `cargo run --package swarm-tests --example record_docker -- /var/run/docker.sock > tests/docker-engine/recorded.jsonl`
 

@@ -1,8 +1,8 @@
-//! Measures what rolling updates, a drained node and a lost one cost the clients of an nginx service: three managers and a
-//! worker in a lab, a thousand requests a second through the published port of every node and through the virtual address.
-//! Prints a line per figure for `cargo xtask bench rolling UPDATES`: its name, unit and values, with tabs between. Needs
-//! root, the programs in `SWARM_BIN_DIR`, and the archive of the nginx image as its second argument.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+//! Measures the impact of rolling updates, a node drain and a node failure on the clients of an nginx service. Uses a
+//! lab of three managers and a worker, and sends 1,000 requests per second through every node's published port and the
+//! virtual IP. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench rolling UPDATES`.
+//! Requires root, the binaries in `SWARM_BIN_DIR`, and the nginx image archive as the second argument.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
 const REQUESTS_PER_SECOND: u32 = 1000;
 const PORT: u16 = 8097;
 const REPLICAS: usize = 3;
-/// How often a node is cut off.
+/// Number of times a node is partitioned.
 const PARTITIONS: usize = 3;
 const CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /dev/stderr warn; \
     events { worker_connections 1024; } \
@@ -36,11 +36,11 @@ fn main() {
         print(&format!("rolling update, {order}"), "s", &durations);
     }
     let (stats, elapsed) = under_load(&routes, REQUESTS_PER_SECOND, || drain(&cluster));
-    report_load("a drained node", &stats);
-    print("a node is drained", "s", &[elapsed]);
+    report_load("a node drain", &stats);
+    print("node drain", "s", &[elapsed]);
     let failover_times: Vec<f64> =
         (0..PARTITIONS).map(|round| measure_failover(&cluster, round)).collect();
-    print("a node is cut off until its tasks run elsewhere", "s", &failover_times);
+    print("rescheduling after a node partition", "s", &failover_times);
 }
 
 fn start(cluster: &Cluster) -> Container {
@@ -54,7 +54,7 @@ fn start(cluster: &Cluster) -> Container {
     );
     cluster.shell("m1", &create).ok();
     for node in NODES {
-        eventually("every node answers", || get(&cluster.address(node), PORT));
+        eventually("every node responds", || get(&cluster.address(node), PORT));
     }
     cluster.container("client", "m1")
 }
@@ -62,9 +62,10 @@ fn start(cluster: &Cluster) -> Container {
 fn service_routes<'c>(cluster: &Cluster, client: &'c Container) -> Vec<Target<'c>> {
     let published = |node| format!("{}:{PORT}", cluster.address(node)).parse().unwrap();
     let mut routes = NODES.map(|node| Target { from: None, to: published(node) }).to_vec();
-    let address = eventually("its name", || client.resolve("web")).pop_first().unwrap();
+    let address =
+        eventually("the service name resolves", || client.resolve("web")).pop_first().unwrap();
     let vip_route = Target { from: Some(client), to: format!("{address}:80").parse().unwrap() };
-    // Half of all goes there.
+    // Send half of all requests to the virtual IP.
     routes.extend(NODES.map(|_| vip_route.clone()));
     routes
 }
@@ -84,7 +85,7 @@ fn drain(cluster: &Cluster) -> f64 {
     elapsed
 }
 
-/// Cuts the worker off while it has tasks; seconds until as many run elsewhere.
+/// Partitions the worker while it runs tasks. Returns the seconds until all tasks run on other nodes.
 fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
     let name = format!("lost{round}");
     let tasks = 2 * NODES.len();
@@ -92,10 +93,10 @@ fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
     cluster.wait_running("m1", &name, tasks);
     let on_other_nodes =
         || cluster.task_hosts("m1", &name).iter().filter(|host| *host != "w1").count();
-    assert!(on_other_nodes() < tasks, "the worker has tasks");
+    assert!(on_other_nodes() < tasks, "the worker should have tasks");
     let start = Instant::now();
     cluster.lab().cut("w1").expect("cut");
-    eventually("all run elsewhere", || match on_other_nodes() {
+    eventually("all tasks are running on other nodes", || match on_other_nodes() {
         count if count == tasks => Ok(()),
         count => Err(format!("{count} of {tasks}")),
     });
@@ -103,7 +104,7 @@ fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
     cluster.lab().heal("w1").expect("heal");
     cluster.ctl("m1", &["service", "rm", &name]).ok();
     let ready = ["node", "ls", "--filter", "name=w1", "--format", "{{.Status}}"];
-    eventually("the worker is back", || match cluster.ctl("m1", &ready).ok().as_str() {
+    eventually("the worker is ready again", || match cluster.ctl("m1", &ready).ok().as_str() {
         "Ready" => Ok(()),
         other => Err(other.to_owned()),
     });
@@ -116,11 +117,11 @@ fn report_load(label: &str, stats: &LoadReport) {
     let mut times: Vec<Duration> = stats.latencies.clone();
     times.sort_unstable();
     let p99 = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
-    #[expect(clippy::cast_precision_loss, reason = "a count far below 2^52")]
+    #[expect(clippy::cast_precision_loss, reason = "the count is far below 2^52")]
     let failed = stats.failed.len() as f64;
     print(&format!("requests lost by {label}"), "", &[failed]);
     print(&format!("requests during {label}"), "/s", &[stats.rate()]);
-    print(&format!("an answer during {label}, p99"), "ms", &[p99.as_secs_f64() * 1000.0]);
+    print(&format!("latency during {label}, p99"), "ms", &[p99.as_secs_f64() * 1000.0]);
 }
 
 fn print(label: &str, unit: &str, values: &[f64]) {

@@ -1,7 +1,7 @@
-//! Measures the web page of a manager with hundreds of services: how soon a browser paints it, and what a hundred open pages cost
-//! the manager while now and then a service changes. Prints a line per figure for `cargo xtask bench page`: its name, unit and
-//! values, with tabs between. Needs root, a browser, and the programs in `SWARM_BIN_DIR`.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a measurement ends where it fails")]
+//! Measures the web UI of a manager with hundreds of services: browser paint time, and the manager's CPU usage with 100
+//! open pages and occasional service changes. Prints one tab-separated line per metric (name, unit, values) for `cargo
+//! xtask bench web-ui`. Requires root, a browser and the binaries in `SWARM_BIN_DIR`.
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -12,19 +12,20 @@ use support::{Cluster, Outcome, eventually_within, find_tool, workspace};
 use tempfile::TempDir;
 
 const SERVICES: usize = 200;
-/// How long all of them may take to start.
+/// Timeout for all services to start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long the cost is measured, and how often a service changes meanwhile.
+/// Duration of a CPU measurement, and the number of service changes during it.
 const MEASURE_DURATION: Duration = Duration::from_secs(60);
 const CHANGES: u32 = 12;
-/// Linux counts the time of processes in hundredths of a second.
+/// Linux reports process CPU time in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 fn main() {
-    let python = find_tool("browser/bin/python").expect("the browser of the tests");
-    let browser = find_tool("chromium").expect("a browser");
+    let python =
+        find_tool("browser/bin/python").expect("browser test environment should be installed");
+    let browser = find_tool("chromium").expect("chromium should be installed");
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
-    let dir = TempDir::new().expect("a folder");
+    let dir = TempDir::new().expect("failed to create temp directory");
     deploy(&cluster, &dir);
     let create = "swarmctl client create --role viewer guest";
     Outcome::run(cluster.shell_command("m1", create).current_dir(dir.path())).ok();
@@ -34,34 +35,40 @@ fn main() {
     script.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser).arg("measure");
     script.arg(format!("https://{}:8443/", cluster.address("m1")));
     script.arg(dir.path().join("guest.dockercontext"));
-    let mut script =
-        script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
-    let output = BufReader::new(script.stdout.take().expect("its output"));
+    let mut script = script
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("failed to spawn browser script");
+    let output = BufReader::new(script.stdout.take().expect("stdout should be piped"));
     for line in output.lines() {
-        match line.expect("a line").as_str() {
+        match line.expect("failed to read line").as_str() {
             "look" => {
                 println!("manager, 100 pages open\t% of a core\t{:.2}", cpu_percent(&cluster));
-                // It looks until its input ends.
+                // The script keeps the pages open until its stdin is closed.
                 drop(script.stdin.take());
             }
             metric => println!("{metric}"),
         }
     }
-    assert!(script.wait().expect("it ends").success(), "see its error above");
+    assert!(
+        script.wait().expect("failed to wait for browser script").success(),
+        "browser script failed; see the error above"
+    );
 }
 
-/// Services in stacks of ten, each with a task.
+/// Deploys the services in stacks of ten, with one task each.
 fn deploy(cluster: &Cluster, dir: &TempDir) {
     let file = dir.path().join("compose.yml");
     let service = |n| format!("  s{n}: {{image: busybox, command: sleep 100000}}\n");
     let services: String = (0..10).map(service).collect();
-    std::fs::write(&file, format!("services:\n{services}")).expect("writable");
+    std::fs::write(&file, format!("services:\n{services}")).expect("failed to write compose file");
     for stack in 0..SERVICES / 10 {
         let file = file.display().to_string();
         let name = format!("stack{stack}");
         cluster.ctl("m1", &["stack", "deploy", "-d", "-c", &file, &name]).ok();
     }
-    eventually_within(START_TIMEOUT, "all services run", || {
+    eventually_within(START_TIMEOUT, "all services are running", || {
         let listed = cluster.ctl("m1", &["service", "ls", "--format", "{{.Replicas}}"]).stdout;
         match listed.lines().filter(|line| *line == "1/1").count() {
             SERVICES => Ok(()),
@@ -70,9 +77,9 @@ fn deploy(cluster: &Cluster, dir: &TempDir) {
     });
 }
 
-/// Percent of a core that the daemon uses while now and then a service changes.
+/// Returns the daemon's CPU usage, in percent of a core, during periodic service changes.
 fn cpu_percent(cluster: &Cluster) -> f64 {
-    let process = cluster.process("m1", "swarmd").expect("it runs");
+    let process = cluster.process("m1", "swarmd").expect("swarmd should be running");
     let (start, before) = (Instant::now(), cpu_ticks(process));
     for change in 0..CHANGES {
         let scale = format!("stack0_s0={}", 1 + (change + 1) % 2);
@@ -82,11 +89,12 @@ fn cpu_percent(cluster: &Cluster) -> f64 {
     (cpu_ticks(process) - before) / TICKS_PER_SECOND / start.elapsed().as_secs_f64() * 100.0
 }
 
-/// How long a process has worked so far.
+/// Returns the user and system CPU time of a process in clock ticks.
 fn cpu_ticks(process: i32) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
-    let (_, fields) = text.rsplit_once(')').expect("the name is in parentheses");
-    // The 14th and 15th field; two are before the parenthesis.
+    let text = std::fs::read_to_string(format!("/proc/{process}/stat"))
+        .expect("process should be running");
+    let (_, fields) = text.rsplit_once(')').expect("stat should contain the name in parentheses");
+    // Fields 14 and 15 (utime and stime). The first two fields precede the closing parenthesis.
     let times = fields.split_whitespace().skip(11).take(2);
-    times.map(|time| time.parse::<f64>().expect("a number")).sum()
+    times.map(|time| time.parse::<f64>().expect("expected a number")).sum()
 }

@@ -1,19 +1,19 @@
 #!/bin/sh
-# Makes the image postgres:test from the PostgreSQL server that is installed here, as a docker archive.
+# Builds postgres:test as a Docker archive from the locally installed PostgreSQL server.
 #
 #   tests/images/postgres.sh OUT.tar
 #
-# As with the image that people know, POSTGRES_USER, POSTGRES_PASSWORD and POSTGRES_DB say what there
-# is after the first start.
+# As in the official image, POSTGRES_USER, POSTGRES_PASSWORD and POSTGRES_DB configure the user and
+# database that are created on first start.
 set -eu
 repository=$(cd "$(dirname "$0")/../.." && pwd)
 . "$repository/deploy/demo/archive.sh"
 
 [ $# -eq 1 ] || { echo "usage: postgres.sh OUT.tar" >&2; exit 2; }
 out=$1
-programs=$(find /usr/lib/postgresql -name postgres -path '*/bin/*' | sort -V | tail -n 1)
-programs=${programs%/postgres}
-version=$(basename "$(dirname "$programs")")
+bin_dir=$(find /usr/lib/postgresql -name postgres -path '*/bin/*' | sort -V | tail -n 1)
+bin_dir=${bin_dir%/postgres}
+version=$(basename "$(dirname "$bin_dir")")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT INT TERM
 
@@ -25,12 +25,12 @@ for applet in sh cat sed; do ln -s busybox "$root/bin/$applet"; done
 base_etc "$root"
 echo 'postgres:x:999:999::/data:/bin/sh' >>"$root/etc/passwd"
 
-for program in postgres initdb psql; do
-    copy_program / "${programs#/}/$program" "$root"
+for binary in postgres initdb psql; do
+    copy_binary / "${bin_dir#/}/$binary" "$root"
 done
-libraries=${programs%/bin}/lib
+libraries=${bin_dir%/bin}/lib
 mkdir -p "$root$libraries"
-# What compiles queries is larger than all the rest.
+# Exclude the JIT compiler, which is larger than all other libraries combined.
 find "$libraries" -maxdepth 1 -name '*.so' ! -name 'llvmjit*' -exec cp {} "$root$libraries/" \;
 cp -RL "/usr/share/postgresql/$version" "$root/usr/share/postgresql/"
 
@@ -55,5 +55,5 @@ docker_archive "$root" "$out" postgres:test "{
   \"User\": \"postgres\",
   \"Cmd\": [\"start\"],
   \"ExposedPorts\": {\"5432/tcp\": {}},
-  \"Env\": [\"PATH=$programs:/bin\"]
+  \"Env\": [\"PATH=$bin_dir:/bin\"]
 }" --owner=999 --group=999

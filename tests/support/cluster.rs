@@ -1,4 +1,4 @@
-//! A cluster of real daemons in a lab of its own, which tests use by the command line.
+//! A cluster of real daemons in a dedicated lab, driven through the CLI.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -15,41 +15,41 @@ use crate::wait::eventually;
 
 static NEXT_LAB_ID: AtomicU32 = AtomicU32::new(1);
 
-/// A cluster. It is removed when dropped.
+/// A test cluster that is removed on drop.
 pub struct Cluster {
     name: String,
     root: TempDir,
     lab: Lab,
 }
 
-/// How the hosts of a cluster are started.
+/// Options for starting the hosts of a cluster.
 #[derive(Default)]
 struct Options<'a> {
     managers: u8,
     workers: u8,
-    /// The hosts form no cluster.
+    /// Whether to start the hosts without forming a cluster.
     no_cluster: bool,
     log_level: Option<&'a str>,
-    /// Additional flags of the daemons.
+    /// Additional daemon flags.
     flags: &'a str,
-    /// A folder with other programs than those under test.
+    /// Directory with binaries to use instead of the current build.
     bin_dir: Option<&'a Path>,
 }
 
 impl Cluster {
-    /// Makes a cluster with the managers m1, m2, … and the workers w1, w2, ….
+    /// Creates a cluster with managers m1, m2, ... and workers w1, w2, ....
     pub fn new(managers: u8, workers: u8) -> Self {
         Self::start(&Options { managers, workers, ..Options::default() })
     }
 
-    /// Like [`Self::with_busybox`], with additional flags for the daemons.
+    /// Like [`Self::with_busybox`], with additional daemon flags.
     pub fn with_flags(managers: u8, workers: u8, flags: &str) -> Self {
         let cluster = Self::start(&Options { managers, workers, flags, ..Options::default() });
         cluster.load_busybox("m1");
         cluster
     }
 
-    /// Like [`Self::with_busybox`], with the programs in the folder `programs`.
+    /// Like [`Self::with_busybox`], using the binaries in `bin_dir`.
     pub fn with_binaries(managers: u8, workers: u8, bin_dir: &Path) -> Self {
         let bin_dir = Some(bin_dir);
         let cluster = Self::start(&Options { managers, workers, bin_dir, ..Options::default() });
@@ -57,20 +57,21 @@ impl Cluster {
         cluster
     }
 
-    /// Makes hosts whose daemons are in no cluster.
+    /// Creates hosts that have not joined a cluster.
     pub fn unjoined(hosts: u8) -> Self {
         Self::start(&Options { managers: hosts, no_cluster: true, ..Options::default() })
     }
 
-    /// Like [`Self::new`], with daemons that have this log level.
+    /// Like [`Self::new`], with the specified daemon log level.
     pub fn with_log_level(managers: u8, workers: u8, level: &str) -> Self {
         let log_level = Some(level);
         Self::start(&Options { managers, workers, log_level, ..Options::default() })
     }
 
     fn start(options: &Options<'_>) -> Self {
-        // The folder must not be on a tmpfs, which overlayfs may not accept for its upper folders.
-        let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("a folder for the lab");
+        // Avoid tmpfs, which overlayfs may not support as an upper directory.
+        let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
+            .expect("failed to create lab directory");
         let name = format!("e2e{}", NEXT_LAB_ID.fetch_add(1, Ordering::Relaxed));
         let mut up = Command::new(binary("swarmctl"));
         up.args(["lab", "up", "--name", &name]).env("SWARM_LAB_ROOT", root.path());
@@ -97,7 +98,7 @@ impl Cluster {
         Self { name, root, lab: lab.expect("checked above") }
     }
 
-    /// Like [`Self::new`], with the busybox image on m1.
+    /// Like [`Self::new`], with the busybox image loaded on m1.
     pub fn with_busybox(managers: u8, workers: u8) -> Self {
         let cluster = Self::new(managers, workers);
         cluster.load_busybox("m1");
@@ -115,57 +116,57 @@ impl Cluster {
         Outcome::run(&mut self.ctl_command(node, args))
     }
 
-    /// The command `swarmctl ARGS` on `node`, for tests that write its input or read its output while it runs.
+    /// Builds the command `swarmctl ARGS` for `node`, for tests that interact with the running process.
     pub fn ctl_command(&self, node: &str, args: &[&str]) -> Command {
         let mut command = Command::new(binary("swarmctl"));
         command
             .args(args)
-            .env("SWARM_HOST", self.lab.env(node).expect("a node of the lab"))
+            .env("SWARM_HOST", self.lab.env(node).expect("node should exist in the lab"))
             .env_remove("SWARM_LAB");
         command
     }
 
-    /// Runs `swarmctl lab VERB --name THIS ARGS`.
+    /// Runs `swarmctl lab SUBCOMMAND --name NAME ARGS` for this lab.
     pub fn lab_command(&self, subcommand: &str, args: &[&str]) -> Outcome {
         let mut command = Command::new(binary("swarmctl"));
         command.args(["lab", subcommand, "--name", &self.name]).args(args);
         Outcome::run(command.env("SWARM_LAB_ROOT", self.root.path()))
     }
 
-    /// The lab of the cluster.
+    /// Returns the lab of the cluster.
     pub fn lab(&self) -> &Lab {
         &self.lab
     }
 
-    /// Address of a node.
+    /// Returns the IP address of a node.
     pub fn address(&self, node: &str) -> String {
         let host = self.lab.nodes().iter().find(|h| h.name == node);
         host.unwrap_or_else(|| panic!("no node {node}")).address.to_string()
     }
 
-    /// Ends a node's daemon and gives its host another address, which is returned. The daemon must be started again.
+    /// Kills a node's daemon and assigns its host a new address, which is returned. The caller must restart the daemon.
     pub fn move_host(&mut self, node: &str) -> String {
         let host = self.lab.nodes().iter().find(|h| h.name == node);
         let [a, b, c, last] = host.unwrap_or_else(|| panic!("no node {node}")).address.octets();
-        // These addresses are between those of the managers and those of the workers.
+        // This range lies between the manager and worker addresses.
         let address = std::net::Ipv4Addr::new(a, b, c, last + 40);
-        self.lab.kill(node).expect("kill");
-        self.lab.set_address(node, address).expect("another address");
+        self.lab.kill(node).expect("failed to kill daemon");
+        self.lab.set_address(node, address).expect("failed to change host address");
         address.to_string()
     }
 
     /// Runs a shell command in the namespaces of a host.
     pub fn on_host(&self, node: &str, line: &str) -> Outcome {
-        let output = self.lab.exec(node, &["sh", "-c", line]).expect("the host is up");
+        let output = self.lab.exec(node, &["sh", "-c", line]).expect("host should be running");
         Outcome::from_output(format!("{node}: {line}"), output)
     }
 
-    /// The state folder of a node's daemon.
+    /// Returns the state directory of a node's daemon.
     pub fn state_dir(&self, node: &str) -> std::path::PathBuf {
         self.root.path().join(&self.name).join(node).join("state")
     }
 
-    /// The leader, according to `node`.
+    /// Returns the hostname of the leader, as reported by `node`.
     pub fn leader(&self, node: &str) -> Result<String, String> {
         let output =
             self.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
@@ -176,9 +177,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until `replicas` tasks of a service run.
+    /// Waits until exactly `replicas` tasks of a service are running.
     pub fn wait_running(&self, node: &str, service: &str, replicas: usize) {
-        eventually(&format!("{replicas} tasks of {service} run"), || {
+        eventually(&format!("{replicas} tasks of {service} are running"), || {
             if self.running(node, service).len() == replicas {
                 Ok(())
             } else {
@@ -187,7 +188,7 @@ impl Cluster {
         });
     }
 
-    /// (task name, node) of the tasks of a service that run and are meant to run.
+    /// Returns the name and node of each task of a service with both a current and desired state of running.
     pub fn running(&self, node: &str, service: &str) -> Vec<(String, String)> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
         let output = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;
@@ -204,7 +205,7 @@ impl Cluster {
         running
     }
 
-    /// Waits until the log of a service contains `text`, according to `node`. Returns the log.
+    /// Waits until the service logs, read through `node`, contain `text`. Returns the logs.
     pub fn wait_logged(&self, node: &str, service: &str, text: &str) -> String {
         eventually(&format!("{service} logs {text:?}"), || {
             let logs = self.ctl(node, &["service", "logs", service]);
@@ -213,21 +214,21 @@ impl Cluster {
         })
     }
 
-    /// The process with that name on a node.
+    /// Returns the PID of the process called `name` on a node.
     pub fn process(&self, node: &str, name: &str) -> Result<i32, String> {
         let network = |path: String| std::fs::read_link(path).ok();
         let node_netns = self.lab().in_network(node, || network("/proc/thread-self/ns/net".into()));
-        let node_netns = node_netns.expect("the node is up");
+        let node_netns = node_netns.expect("node should be running");
         let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let matches = |pid: &i32| {
             let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             comm.trim() == name && network(format!("/proc/{pid}/ns/net")) == node_netns
         };
-        pids.find(matches).ok_or_else(|| format!("no {name} runs on {node}"))
+        pids.find(matches).ok_or_else(|| format!("no {name} process on {node}"))
     }
 
-    /// Process ids of the shims of this cluster.
+    /// Returns the PIDs of the shims in this cluster.
     pub fn shims(&self) -> Vec<u32> {
         let marker = self.root.path().display().to_string();
         let entries = std::fs::read_dir("/proc").expect("/proc");
@@ -244,13 +245,14 @@ impl Cluster {
     }
 }
 
-/// Makes a program that runs the daemon with additional flags.
+/// Writes a wrapper script that runs the daemon with additional flags.
 fn write_wrapper(dir: &Path, flags: &str) -> PathBuf {
     let wrapper = dir.join("swarmd");
     let script = format!("#!/bin/sh\nexec {} \"$@\" {flags}\n", binary("swarmd").display());
-    std::fs::write(&wrapper, script).expect("a script for the daemon");
+    std::fs::write(&wrapper, script).expect("failed to write wrapper script");
     let executable = Permissions::from_mode(0o755);
-    std::fs::set_permissions(&wrapper, executable).expect("it can be run");
+    std::fs::set_permissions(&wrapper, executable)
+        .expect("failed to set wrapper script permissions");
     wrapper
 }
 
@@ -266,10 +268,10 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Prints the ends of the daemons' logs when a test has failed.
+    /// Prints the tail of each daemon log after a test failure.
     fn show_logs(&self) {
         for host in self.lab.nodes() {
-            let path = self.lab.log(&host.name).expect("a node of the lab");
+            let path = self.lab.log(&host.name).expect("node should exist in the lab");
             let text = std::fs::read_to_string(path).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
             let last = &lines[lines.len().saturating_sub(40)..];

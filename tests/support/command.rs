@@ -3,21 +3,24 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// The variable with the folder of the programs under test.
+/// Environment variable for the directory of the binaries under test.
 const BIN_DIR: &str = "SWARM_BIN_DIR";
 
-/// The folder of the repository.
+/// Returns the repository root.
 pub fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ should have a parent directory")
 }
 
-/// The path of a program under test, from `$SWARM_BIN_DIR` or beside the test itself.
+/// Returns the path of a binary under test, in `$SWARM_BIN_DIR` or the target directory of the test.
 pub fn binary(name: &str) -> PathBuf {
     let dir = match std::env::var_os(BIN_DIR) {
         Some(dir) => PathBuf::from(dir),
         None => {
-            let test = std::env::current_exe().expect("the test's own path");
-            test.ancestors().nth(2).expect("tests are in target/<profile>/deps").to_owned()
+            let test = std::env::current_exe().expect("failed to get test binary path");
+            test.ancestors()
+                .nth(2)
+                .expect("test binary should be in target/<profile>/deps")
+                .to_owned()
         }
     };
     let path = dir.join(name);
@@ -30,7 +33,7 @@ pub fn binary(name: &str) -> PathBuf {
 pub struct Outcome {
     /// The command line.
     pub line: String,
-    /// The exit code. None if a signal has ended the command.
+    /// Exit code, or `None` if the command was terminated by a signal.
     pub code: Option<i32>,
     /// Standard output.
     pub stdout: String,
@@ -39,14 +42,14 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Runs `command` with an empty standard input.
+    /// Runs `command` with empty standard input.
     pub fn run(command: &mut Command) -> Self {
         let line = format!("{command:?}");
         let output = command.stdin(Stdio::null()).output();
-        Self::from_output(line, output.expect("the command starts"))
+        Self::from_output(line, output.expect("failed to start command"))
     }
 
-    /// Makes a result from the output of a command.
+    /// Creates an outcome from the output of a command.
     pub fn from_output(line: String, output: Output) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self {
@@ -57,17 +60,20 @@ impl Outcome {
         }
     }
 
-    /// The standard output. Panics if the command has failed.
+    /// Returns standard output. Panics if the command failed.
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{}\n{}{}", self.line, self.stdout, self.stderr);
         self.stdout.trim_end().to_owned()
     }
 
-    /// The one line on standard error. Panics if the command has succeeded.
+    /// Returns the error message. Panics unless the command failed with exactly one line on standard error.
     pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");
         let error = self.stderr.trim_end().to_owned();
-        assert!(!error.is_empty() && !error.contains('\n'), "want one line: {self:#?}");
+        assert!(
+            !error.is_empty() && !error.contains('\n'),
+            "expected one line on stderr: {self:#?}"
+        );
         error
     }
 }

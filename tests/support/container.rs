@@ -12,14 +12,14 @@ use crate::cluster::Cluster;
 use crate::command::Outcome;
 use crate::wait::eventually;
 
-/// A running container of a service's task.
+/// A running task container.
 #[derive(Debug, Clone)]
 pub struct Container {
-    /// The name of its node.
+    /// Node name.
     pub node: String,
-    /// The name of its task, `service.slot.id`.
+    /// Task name, in the form `service.slot.id`.
     pub task: String,
-    /// The process id of its first process on this machine.
+    /// Host PID of the container's main process.
     pub pid: u32,
 }
 
@@ -30,7 +30,7 @@ impl Container {
         command.args(["-t", &self.pid.to_string(), "-m", "-u", "-i", "-n", "-p", "-r", "-w"]);
         let user_ns = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/user")).ok();
         if user_ns(&self.pid.to_string()) != user_ns("self") {
-            // It may have a user namespace, outside of which its files would belong to nobody.
+            // Enter the user namespace; outside it, the container's files have no mapped owner.
             command.arg("-U");
         }
         command.args(["--", "/bin/sh", "-c", line]);
@@ -44,14 +44,15 @@ impl Container {
         let namespace = File::open(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         std::thread::scope(|scope| {
             let thread = scope.spawn(move || {
-                setns(&namespace, CloneFlags::CLONE_NEWNET).expect("tests run as root");
+                setns(&namespace, CloneFlags::CLONE_NEWNET)
+                    .expect("setns failed; tests must run as root");
                 work()
             });
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 
-    /// Its IPv4 addresses without loopback, in the order of its links.
+    /// Returns the non-loopback IPv4 addresses in interface order.
     pub fn addresses(&self) -> Vec<String> {
         let output = self.run("ip -4 -o addr").ok();
         let cidrs = output.lines().filter_map(|line| line.split_whitespace().nth(3));
@@ -59,18 +60,18 @@ impl Container {
         addresses.filter(|address| !address.starts_with("127.")).collect()
     }
 
-    /// Its only IPv4 address.
+    /// Returns the IPv4 address. Panics unless there is exactly one.
     pub fn address(&self) -> String {
         let addresses = self.addresses();
         assert_eq!(addresses.len(), 1, "{self:?}");
         addresses[0].clone()
     }
 
-    /// The addresses of a name in the container, or the error of the resolver.
+    /// Resolves `name` inside the container. Returns the resolver output on failure.
     pub fn resolve(&self, name: &str) -> Result<BTreeSet<String>, String> {
         let result = self.run(&format!("nslookup -type=a {name}"));
         let output = format!("{}{}", result.stdout, result.stderr);
-        // The first address is that of the server.
+        // Skip the first section, which contains the DNS server address.
         let (_, records) = output.split_once("\n\n").unwrap_or_default();
         let addresses = records.lines().filter_map(|line| line.strip_prefix("Address: "));
         let addresses: BTreeSet<String> = addresses.map(str::to_owned).collect();
@@ -79,7 +80,7 @@ impl Container {
 }
 
 impl Cluster {
-    /// The running containers of a service, by task name.
+    /// Returns the running containers of a service, sorted by task name.
     pub fn service_containers(&self, service: &str) -> Vec<Container> {
         let nodes = self.lab().nodes().iter();
         let mut containers: Vec<Container> =
@@ -108,7 +109,7 @@ fn containers_on(cluster: &Cluster, node: &str, service: &str) -> Vec<Container>
         if record.pointer("/spec/labels/com.docker.swarm.service.name")? != service {
             return None;
         }
-        // The name of the run folder is the beginning of the id.
+        // The runtime directory is named after a prefix of the ID.
         let pid = std::fs::read_to_string(run.join(id.get(..16)?).join("pid")).ok()?;
         let pid = pid.trim().parse().ok()?;
         let task = record.get("name")?.as_str()?.to_owned();
@@ -117,7 +118,7 @@ fn containers_on(cluster: &Cluster, node: &str, service: &str) -> Vec<Container>
     .collect()
 }
 
-/// Whether the process exists and is no zombie.
+/// Returns whether the process exists and is not a zombie.
 fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat"));
     let stat = stat.unwrap_or_default();

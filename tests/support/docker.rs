@@ -1,5 +1,5 @@
-//! A client of Docker's API on a unix socket, for any engine. [`scenario`] makes the same small swarm on each, and [`shape`]
-//! compares their answers.
+//! Docker Engine API client over a Unix socket. [`scenario`] creates the same small swarm on any engine, and [`shape`]
+//! compares the responses.
 
 mod cli;
 pub mod scenario;
@@ -15,41 +15,41 @@ use serde_json::Value;
 pub use self::cli::DockerCli;
 use crate::cluster::Cluster;
 
-/// The newest version of the API that the tests support.
+/// Latest API version that the tests support.
 const VERSION: &str = "v1.51";
-/// How long an answer may take. Sizes of containers and images are computed from files.
+/// Response timeout. Computing container and image sizes can be slow.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// The path of a node's socket of Docker's API on this machine.
+    /// Returns the host path of a node's Docker API socket.
     pub fn docker_socket(&self, node: &str) -> PathBuf {
-        let control_socket = self.lab().env(node).expect("a node of the lab");
+        let control_socket = self.lab().env(node).expect("node should exist in the lab");
         Path::new(control_socket.trim_start_matches("unix://")).with_file_name("docker.sock")
     }
 }
 
-/// A client of one engine.
+/// Client for one engine.
 #[derive(Debug, Clone)]
 pub struct Docker {
     socket: PathBuf,
 }
 
-/// An answer.
+/// An API response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ApiResponse {
     /// The status code.
     pub status: u16,
-    /// The body, or null if it is empty.
+    /// The JSON body, or null if it is empty.
     pub body: Value,
 }
 
 impl Docker {
-    /// A client of the engine that listens on `socket`.
+    /// Creates a client for the engine listening on `socket`.
     pub fn new(socket: &Path) -> Self {
         Self { socket: socket.to_owned() }
     }
 
-    /// Sends a GET request for `path`, whose query need not be encoded.
+    /// Sends a GET request. The query in `path` is percent-encoded automatically.
     pub fn get(&self, path: &str) -> Result<ApiResponse, String> {
         self.call("GET", path, &Value::Null)
     }
@@ -59,14 +59,14 @@ impl Docker {
         self.call("POST", path, body)
     }
 
-    /// The whole answer to a GET request for `path`, as it comes.
+    /// Sends a GET request and returns the raw HTTP response.
     pub fn get_raw(&self, path: &str) -> Result<String, String> {
         self.exchange("GET", path, &Value::Null)
     }
 
     fn exchange(&self, method: &str, path: &str, body: &Value) -> Result<String, String> {
         let payload = if body.is_null() { String::new() } else { body.to_string() };
-        // With HTTP/1.0 the answer is not chunked.
+        // HTTP/1.0 avoids chunked encoding.
         let request = format!(
             "{method} /{VERSION}{} HTTP/1.0\r\nHost: docker\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{payload}",
@@ -86,7 +86,7 @@ impl Docker {
 
     fn call(&self, method: &str, path: &str, body: &Value) -> Result<ApiResponse, String> {
         let raw = self.exchange(method, path, body)?;
-        let invalid = || format!("{method} {path}: no answer of HTTP: {raw}");
+        let invalid = || format!("{method} {path}: invalid HTTP response: {raw}");
         let (head, body) = raw.split_once("\r\n\r\n").ok_or_else(invalid)?;
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
         let body = match body.trim() {

@@ -1,11 +1,11 @@
-//! Programs of others that tests use.
+//! Third-party tools used by tests.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use crate::command::workspace;
 
-/// The path of a program that `cargo xtask setup` has fetched or installed. None, with a message, if there is none.
+/// Returns the path of a tool installed by `cargo xtask setup`. Returns `None` and prints a skip message if it is missing.
 pub fn find_tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut dirs = vec![workspace().join("target/clients")];
@@ -17,12 +17,12 @@ pub fn find_tool(name: &str) -> Option<PathBuf> {
     tool
 }
 
-/// A program in the background, which says nothing. It ends when this is dropped.
+/// A background process with its output discarded. It is killed on drop.
 #[derive(Debug)]
 pub struct BackgroundProcess(Child);
 
 impl BackgroundProcess {
-    /// Starts the program.
+    /// Spawns the command.
     pub fn start(command: &mut Command) -> Self {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Self(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))

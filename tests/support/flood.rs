@@ -29,9 +29,9 @@ use crate::cluster::Cluster;
 use crate::command::Outcome;
 use crate::wait::eventually;
 
-/// Pause of each attacking task between two attempts.
+/// Delay between attempts of each attacking task.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long a stream is held before it is opened again.
+/// Time for which a stream is held open before it is reopened.
 const HOLD_TIME: Duration = Duration::from_secs(5);
 /// Incomplete anonymous requests, and the connections that carry them.
 const ANONYMOUS_REQUESTS: usize = 1000;
@@ -49,10 +49,15 @@ impl Cluster {
 
     /// Returns the resident anonymous memory of a node's daemon in bytes.
     pub fn daemon_memory(&self, node: &str) -> u64 {
-        let pid = self.process(node, "swarmd").expect("the daemon runs");
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+        let pid = self.process(node, "swarmd").expect("daemon should be running");
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
+            .expect("failed to read process status");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("RssAnon");
-        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number of KiB") << 10
+        line.trim()
+            .trim_end_matches(" kB")
+            .parse::<u64>()
+            .expect("RssAnon should be a number of KiB")
+            << 10
     }
 }
 
@@ -85,7 +90,13 @@ pub struct Flood(Runtime);
 
 impl Default for Flood {
     fn default() -> Self {
-        Self(Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime"))
+        Self(
+            Builder::new_multi_thread()
+                .worker_threads(1)
+                .enable_all()
+                .build()
+                .expect("failed to create runtime"),
+        )
     }
 }
 
@@ -95,15 +106,16 @@ impl Flood {
         self.0.block_on(future)
     }
 
-    /// Creates a client with `role` and returns its connection to port 2376 of `node`, once that accepts it.
+    /// Creates an API client with `role` and returns a connection to port 2376 of `node` as soon as the node accepts it.
     pub fn client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
-        let directory = TempDir::new().expect("a directory");
+        let directory = TempDir::new().expect("failed to create temp directory");
         let line = format!("swarmctl client create --role {role} --output files {name}");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
         let path = directory.path().join("files");
-        let read = |file| std::fs::read_to_string(path.join(file)).expect("a client file");
+        let read =
+            |file| std::fs::read_to_string(path.join(file)).expect("failed to read client file");
         let files = ClientFiles::read(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
-        let (files, host) = (files.expect("valid files"), cluster.address(node));
+        let (files, host) = (files.expect("invalid client files"), cluster.address(node));
         eventually(&format!("{node} accepts {name}"), || {
             self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
         });
@@ -114,18 +126,20 @@ impl Flood {
         })
     }
 
-    /// Without a certificate, sends join requests that lack their last byte.
+    /// Sends unauthenticated join requests that are missing their last byte.
     pub fn anonymous(&self, cluster: &Cluster, node: &str) -> Arc<Responses> {
         let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
-        let token: JoinToken = token.parse().expect("a join token");
+        let token: JoinToken = token.parse().expect("invalid join token");
         let address = format!("{}:2377", cluster.address(node));
-        let root = self.block_on(fetch_root(&address, &token)).expect("the root certificate");
-        let connect = |_| self.block_on(anonymous_channel(&address, &root)).expect("a channel");
+        let root =
+            self.block_on(fetch_root(&address, &token)).expect("failed to fetch root certificate");
+        let connect =
+            |_| self.block_on(anonymous_channel(&address, &root)).expect("failed to connect");
         let channels: Vec<Channel> = (0..ANONYMOUS_CONNECTIONS).map(connect).collect();
         let (responses, zeros) = (Arc::default(), Bytes::from(vec![0; 4_000_000]));
         for number in 0..ANONYMOUS_REQUESTS {
             let channel = channels[number % channels.len()].clone();
-            // Most stay below the message size limit.
+            // Most messages are below the size limit.
             let message = zeros.slice(..if number % 21 == 0 { zeros.len() } else { 60_000 });
             self.repeat(&responses, move || incomplete_join(channel.clone(), message.clone()));
         }
@@ -217,7 +231,7 @@ async fn list_tasks(client: Client) -> Option<bool> {
 
 async fn get(socket: PathBuf, path: String) -> Option<bool> {
     let mut stream = UnixStream::connect(socket).await.ok()?;
-    // A connection above the limit is closed before the request is read; its response is still there.
+    // A connection above the limit is closed before the request is read, but its response can still be read.
     let _: io::Result<()> =
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
     let mut status = [0; 12];

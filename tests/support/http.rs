@@ -1,32 +1,32 @@
-//! Sends HTTP requests to hosts of labs.
+//! Sends HTTP requests to lab hosts.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long an answer may take. It is short, because tests repeat requests until a condition is met.
+/// Response timeout. It is short because tests retry until a condition is met.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The body of `http://ADDRESS:PORT/`.
+/// Returns the body of `http://ADDRESS:PORT/`.
 pub fn get(address: &str, port: u16) -> Result<String, String> {
     fetch(address, port, &format!("{address}/"))
 }
 
-/// The body of `http://PAGE`, with PAGE as in `shop.test/cart`, from the server on this address and port.
+/// Returns the body of `http://URL`, e.g. `shop.test/cart`, from the server at `address` and `port`.
 pub fn fetch(address: &str, port: u16, url: &str) -> Result<String, String> {
-    let (host, path) = url.split_once('/').ok_or("want HOST/PATH")?;
+    let (host, path) = url.split_once('/').ok_or("expected HOST/PATH")?;
     let target = SocketAddr::new(address.parse().map_err(|e| format!("{address}: {e}"))?, port);
     let attempt = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        // With HTTP/1.0 the answer is not chunked.
+        // HTTP/1.0 avoids chunked encoding.
         write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Ok(response)
     };
     let response = attempt().map_err(|e| format!("{target}: {e}"))?;
-    let (head, body) = response.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("invalid HTTP response")?;
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
         _ => Err(head.to_owned()),

@@ -1,8 +1,8 @@
-//! Support for end-to-end tests: clusters in a lab, commands, containers, and waiting for conditions.
+//! Helpers for end-to-end tests: lab clusters, commands, containers and polling.
 //!
-//! A cluster is removed with everything that belongs to it when it is dropped, also when its test fails.
+//! A cluster and all of its resources are removed on drop, even if the test fails.
 #![forbid(unsafe_code)]
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test states its expectations so")]
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "test helpers panic on failure")]
 
 mod cluster;
 mod command;

@@ -1,5 +1,5 @@
-//! Runs Debian's docker-registry on a host of a lab and pushes images to it. A second port serves the same images with TLS and
-//! a login.
+//! Test registry: runs Debian's docker-registry on a lab host and pushes images to it. A second port serves the same
+//! images with TLS and basic authentication.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,15 +13,15 @@ use crate::command::Outcome;
 use crate::external::{BackgroundProcess, find_tool};
 use crate::wait::eventually;
 
-/// The address on the loopback interface of the host, so that images are pulled without TLS.
+/// Registry address. It is on the host's loopback interface so that pulls do not require TLS.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The port that needs a login.
+/// Port that requires authentication.
 const AUTH_PORT: u16 = 5443;
-/// The line of htpasswd for the user "user" with the password "pass".
+/// Entry in htpasswd format for user "user" with password "pass".
 const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNhovkAuNxIW\n";
 
-/// A registry. It ends when dropped.
+/// A running registry. Stopped on drop.
 pub struct Registry<'a> {
     cluster: &'a Cluster,
     node: String,
@@ -29,38 +29,40 @@ pub struct Registry<'a> {
     storage: tempfile::TempDir,
 }
 
-/// A port with TLS and a login that serves the images of a registry. It is closed when dropped.
+/// A TLS endpoint that serves a registry's images to authenticated clients. Stopped on drop.
 pub struct AuthRegistry {
     _server: BackgroundProcess,
-    /// `HOST:PORT`, as in names of images.
+    /// `HOST:PORT`, as used in image references.
     pub registry: String,
-    /// Its self-signed certificate.
+    /// Self-signed server certificate.
     pub certificate_pem: String,
 }
 
 impl<'a> Registry<'a> {
-    /// Starts the registry on `node`. None, with a message, if it is not installed.
+    /// Starts a registry on `node`. Prints a message and returns `None` if docker-registry is not installed.
     pub fn start(cluster: &'a Cluster, node: &str) -> Option<Self> {
         find_tool("docker-registry")?;
-        let storage = tempfile::tempdir().expect("a folder");
+        let storage = tempfile::tempdir().expect("failed to create temp directory");
         let server = serve(cluster, node, storage.path(), "", &format!("addr: \"{REGISTRY}\""));
         let registry = Self { cluster, node: node.to_owned(), _server: server, storage };
-        eventually("the registry answers", || registry.request("GET", "/v2/", "", &[]).map(drop));
+        eventually("the registry responds", || registry.request("GET", "/v2/", "", &[]).map(drop));
         Some(registry)
     }
 
-    /// Opens the port with a login for "user" with the password "pass".
+    /// Starts the authenticated endpoint, which accepts user "user" with password "pass".
     pub fn with_auth(&self) -> AuthRegistry {
         let address = self.cluster.address(&self.node);
         let registry = format!("{address}:{AUTH_PORT}");
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let mut certificate = rcgen::CertificateParams::new([address.clone()]).expect("an address");
-        // The certificate is made by `openssl req -x509`.
+        let key = rcgen::KeyPair::generate().expect("failed to generate key");
+        let mut certificate = rcgen::CertificateParams::new([address.clone()])
+            .expect("address should be a valid subject name");
+        // Mark the certificate as a CA, like `openssl req -x509` does.
         certificate.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let certificate_pem = certificate.self_signed(&key).expect("a certificate").pem();
+        let certificate_pem =
+            certificate.self_signed(&key).expect("failed to sign certificate").pem();
         let file = |name: &str, text: &str| {
             let path = self.storage.path().join(name);
-            fs::write(&path, text).expect("writable");
+            fs::write(&path, text).expect("failed to write file");
             path.display().to_string()
         };
         let http = format!(
@@ -71,22 +73,24 @@ impl<'a> Registry<'a> {
         let auth = format!("auth: {{htpasswd: {{realm: r, path: {}}}}}", file("users", HTPASSWD));
         let server = serve(self.cluster, &self.node, self.storage.path(), &auth, &http);
         let connect = || TcpStream::connect(&registry).map_err(|error| error.to_string());
-        eventually("the guarded registry listens", || {
-            self.cluster.lab().in_network(&self.node, connect).expect("the host is up").map(drop)
+        eventually("the authenticated registry is listening", || {
+            self.cluster.lab().in_network(&self.node, connect).expect("host should be up").map(drop)
         });
         AuthRegistry { _server: server, registry, certificate_pem }
     }
 
-    /// Pushes the image of a docker archive as `name:tag`. Returns the reference for pulling it.
+    /// Pushes the image in a Docker archive as `name:tag` and returns its reference.
     pub fn push(&self, archive: &Path, name: &str, tag: &str) -> String {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("failed to create temp directory");
         Outcome::run(Command::new("tar").arg("-C").arg(dir.path()).arg("-xf").arg(archive)).ok();
-        let manifest = fs::read(dir.path().join("manifest.json")).expect("a docker archive");
-        let manifest: serde_json::Value = serde_json::from_slice(&manifest).expect("json");
+        let manifest =
+            fs::read(dir.path().join("manifest.json")).expect("failed to read manifest.json");
+        let manifest: serde_json::Value =
+            serde_json::from_slice(&manifest).expect("manifest should be valid JSON");
         let blob = |file: &serde_json::Value, media_type: &str| {
-            let file = file.as_str().expect("a file name");
-            let data = fs::read(dir.path().join(file)).expect("the archive holds it");
-            // The names of the files in the archive are their digests.
+            let file = file.as_str().expect("file name should be a string");
+            let data = fs::read(dir.path().join(file)).expect("archive should contain the blob");
+            // Files in the archive are named after their digests.
             let digest = format!("sha256:{}", file.split('.').next().unwrap_or_default());
             self.upload(name, &digest, &data);
             serde_json::json!({ "mediaType": media_type, "size": data.len(), "digest": digest })
@@ -99,22 +103,23 @@ impl<'a> Registry<'a> {
         });
         let path = format!("/v2/{name}/manifests/{tag}");
         self.request("PUT", &path, media_type, body.to_string().as_bytes())
-            .expect("the manifest is taken");
+            .expect("failed to upload manifest");
         format!("{REGISTRY}/{name}:{tag}")
     }
 
     fn upload(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
-        let head = start.expect("an upload starts");
+        let head = start.expect("failed to start upload");
         let header = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
-        let location = head.lines().find(header).expect("where to put it");
-        let location = location.split_once(": ").expect("a header").1;
+        let location = head.lines().find(header).expect("response should have a Location header");
+        let location = location.split_once(": ").expect("malformed header").1;
         let path = location.trim_start_matches(&format!("http://{REGISTRY}"));
         let path = format!("{path}&digest={digest}");
-        self.request("PUT", &path, "application/octet-stream", data).expect("the blob is taken");
+        self.request("PUT", &path, "application/octet-stream", data)
+            .expect("failed to upload blob");
     }
 
-    /// The headers of the answer to a request. Panics if the request has failed.
+    /// Sends an HTTP request and returns the raw response. Fails on I/O errors and non-2xx statuses.
     fn request(
         &self,
         method: &str,
@@ -136,14 +141,15 @@ impl<'a> Registry<'a> {
             stream.read_to_end(&mut response)?;
             Ok(String::from_utf8_lossy(&response).into_owned())
         };
-        let response = self.cluster.lab().in_network(&self.node, exchange).expect("the host is up");
+        let response =
+            self.cluster.lab().in_network(&self.node, exchange).expect("host should be up");
         let response = response.map_err(|error| error.to_string())?;
         let status = response.split(' ').nth(1).unwrap_or_default();
         if status.starts_with('2') { Ok(response) } else { Err(response) }
     }
 }
 
-/// Starts the program on a host. `http` and `more` are parts of its configuration.
+/// Starts docker-registry on `node`. `http` and `extra` are YAML fragments for its configuration file.
 fn serve(
     cluster: &Cluster,
     node: &str,
@@ -157,7 +163,7 @@ fn serve(
          storage: {{filesystem: {{rootdirectory: {}}}}}\n{extra}\n",
         storage.join("data").display()
     );
-    fs::write(&config, text).expect("writable");
-    let mut command = cluster.lab().command(node, "docker-registry").expect("the host is up");
+    fs::write(&config, text).expect("failed to write registry config");
+    let mut command = cluster.lab().command(node, "docker-registry").expect("host should be up");
     BackgroundProcess::start(command.arg("serve").arg(&config))
 }

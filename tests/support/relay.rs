@@ -1,5 +1,5 @@
-//! A relay that loses and delays some of the packets that other nodes send to a node's encrypted networks. Kernels for tests
-//! often lack netem, which would do the same.
+//! UDP relay that drops and reorders some of the packets sent to a node's encrypted networks. Used instead of netem,
+//! which test kernels often do not include.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 
-/// The port of encrypted networks.
+/// UDP port used by encrypted networks.
 const MESH_PORT: u16 = 4790;
-/// The port of the relay.
+/// UDP port the relay listens on.
 const RELAY_PORT: u16 = 47900;
-/// One of this many datagrams is lost.
+/// Every Nth datagram is dropped.
 const DROP_EVERY: usize = 200;
-/// One of this many datagrams is delayed.
+/// Every Nth datagram is delayed.
 const DELAY_EVERY: usize = 50;
-/// Number of datagrams that are sent before a delayed one.
+/// Number of datagrams forwarded ahead of a delayed datagram.
 const REORDER_DISTANCE: usize = 7;
-/// How long a delayed datagram waits at most.
+/// Idle time after which a delayed datagram is forwarded.
 const MAX_DELAY: Duration = Duration::from_millis(5);
 
-/// A relay between two nodes.
+/// A lossy relay between two nodes.
 pub struct Relay<'c> {
     cluster: &'c Cluster,
     node: String,
@@ -31,17 +31,18 @@ pub struct Relay<'c> {
 }
 
 impl<'c> Relay<'c> {
-    /// Starts the relay for packets to `node`.
+    /// Starts relaying packets addressed to `node`.
     pub fn start(cluster: &'c Cluster, node: &str) -> Self {
         let bind = || {
-            let front =
-                UdpSocket::bind((Ipv4Addr::UNSPECIFIED, RELAY_PORT)).expect("the relay's port");
-            let back = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-            back.connect((Ipv4Addr::LOCALHOST, MESH_PORT)).expect("connect");
+            let front = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, RELAY_PORT))
+                .expect("failed to bind relay port");
+            let back =
+                UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("failed to bind loopback port");
+            back.connect((Ipv4Addr::LOCALHOST, MESH_PORT)).expect("failed to connect");
             [front, back].map(Arc::new)
         };
-        let [front, back] = cluster.lab().in_network(node, bind).expect("the host is up");
-        // Connection tracking is off, so that a change of the rules applies to the next datagram.
+        let [front, back] = cluster.lab().in_network(node, bind).expect("host should be up");
+        // Disable connection tracking so that rule changes take effect with the next datagram.
         let rules = format!(
             "table ip relay {{
                 chain in {{ type filter hook prerouting priority raw;
@@ -55,7 +56,7 @@ impl<'c> Relay<'c> {
         let (peer_addr, inward) = (peer.clone(), back.clone());
         let to_node = move |from: SocketAddr, datagram: &[u8]| {
             peer_addr.get_or_init(|| from);
-            // This datagram counts as lost too.
+            // A failed send is equivalent to packet loss.
             let _ = inward.send(datagram);
         };
         let outward = front.clone();
@@ -69,11 +70,14 @@ impl<'c> Relay<'c> {
         Self { cluster, node: node.to_owned(), stop, threads }
     }
 
-    /// Removes the relay. Returns the number of datagrams that it has forwarded.
+    /// Stops the relay and returns the number of relayed datagrams.
     pub fn remove(mut self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        let relayed =
-            self.threads.drain(..).map(|thread| thread.join().expect("a way of the relay")).sum();
+        let relayed = self
+            .threads
+            .drain(..)
+            .map(|thread| thread.join().expect("relay thread panicked"))
+            .sum();
         self.cluster.on_host(&self.node, "nft delete table ip relay").ok();
         relayed
     }
@@ -85,13 +89,13 @@ impl Drop for Relay<'_> {
     }
 }
 
-/// Forwards datagrams from `from`, with losses and delays.
+/// Spawns a thread that forwards datagrams from `socket`, dropping and delaying some of them.
 fn forward(
     socket: Arc<UdpSocket>,
     stop: Arc<AtomicBool>,
     send: impl Fn(SocketAddr, &[u8]) + Send + 'static,
 ) -> JoinHandle<usize> {
-    socket.set_read_timeout(Some(MAX_DELAY)).expect("a timeout");
+    socket.set_read_timeout(Some(MAX_DELAY)).expect("failed to set read timeout");
     std::thread::spawn(move || {
         let (mut datagram, mut count, mut delayed) = (vec![0; 65_536], 0, None);
         while !stop.load(Ordering::Relaxed) {

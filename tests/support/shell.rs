@@ -1,41 +1,45 @@
-//! Runs shell commands of users, with `swarmctl` for a node of the cluster.
+//! Runs shell commands with `swarmctl` configured for a cluster node.
 
 use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::command::{Outcome, binary};
 
-/// A command that serves the container's hostname on port 80.
+/// Image and command that serve the container's hostname on port 80.
 const WEB: &str =
     "busybox sh -c 'mkdir -p /w; hostname > /w/index.html; exec httpd -f -p 80 -h /w'";
 
 impl Cluster {
-    /// Runs a shell command on this machine. In it, `swarmctl` talks to `node`.
+    /// Runs a shell command on the test machine, with `swarmctl` connected to `node`.
     pub fn shell(&self, node: &str, line: &str) -> Outcome {
         Outcome::run(&mut self.shell_command(node, line))
     }
 
-    /// The shell command, which is not started yet.
+    /// Builds the command for [`Self::shell`] without starting it.
     pub fn shell_command(&self, node: &str, line: &str) -> Command {
         let swarmctl = binary("swarmctl");
-        let dir = swarmctl.parent().expect("binaries are in a folder").display().to_string();
+        let dir =
+            swarmctl.parent().expect("binary should have a parent directory").display().to_string();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("sh");
         command
             .args(["-c", line])
             .env("PATH", format!("{dir}:{path}"))
-            .env("SWARM_HOST", self.lab().env(node).expect("a node of the lab"))
+            .env("SWARM_HOST", self.lab().env(node).expect("node should exist in the lab"))
             .env("SWARM_LAB", self.lab().name())
-            .env("SWARM_LAB_ROOT", self.lab().dir().parent().expect("the root of labs"));
+            .env(
+                "SWARM_LAB_ROOT",
+                self.lab().dir().parent().expect("lab should have a parent directory"),
+            );
         command
     }
 
-    /// Runs `service create -d FLAGS` on m1, for idle tasks that end at once when they are stopped.
+    /// Runs `service create -d FLAGS` on m1. The tasks sleep and exit immediately when stopped.
     pub fn create_idle(&self, name: &str, flags: &str) {
         self.start_service(name, flags, "busybox sleep 1000");
     }
 
-    /// Runs `service create -d FLAGS` on m1, for tasks that serve their hostname on port 80.
+    /// Runs `service create -d FLAGS` on m1. The tasks serve their hostname on port 80.
     pub fn create_web(&self, name: &str, flags: &str) {
         self.start_service(name, flags, WEB);
     }

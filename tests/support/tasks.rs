@@ -1,33 +1,33 @@
-//! The tasks of a service, and their processes on this machine.
+//! Helpers for inspecting a service's tasks and their processes.
 
 use std::collections::BTreeSet;
 
 use crate::cluster::Cluster;
 use crate::wait::eventually;
 
-/// A task as `service ps` shows it.
+/// A row of `service ps` output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskRow {
-    /// Its name, `service.slot`.
+    /// Task name, in the form `service.slot`.
     pub name: String,
-    /// The hostname of its node; empty if it has none.
+    /// Hostname of the assigned node, or empty if the task is unassigned.
     pub node: String,
-    /// The desired state.
+    /// Desired state.
     pub desired: String,
-    /// The first word of the current state.
+    /// First word of the current state.
     pub state: String,
-    /// The error, without quotes.
+    /// Error message, without surrounding quotes.
     pub error: String,
 }
 
 impl Cluster {
-    /// Creates a service without waiting for its tasks, which end at once when they are stopped. Returns its id.
+    /// Creates a service in detached mode and returns its ID. The tasks exit immediately when stopped.
     pub fn create(&self, node: &str, args: &[&str]) -> String {
         let flags = ["service", "create", "-d", "-q", "--stop-signal", "KILL"];
         self.ctl(node, &[&flags, args].concat()).ok()
     }
 
-    /// All tasks of a service, as `service ps --no-trunc` lists them.
+    /// Returns all tasks of a service, as listed by `service ps --no-trunc`.
     pub fn tasks(&self, node: &str, service: &str) -> Vec<TaskRow> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}|{{.Error}}";
         let args = ["service", "ps", "--no-trunc", "--format", format, service];
@@ -35,16 +35,16 @@ impl Cluster {
         output.lines().filter_map(parse_row).collect()
     }
 
-    /// Waits until a task of the service has an error that contains `text`. Returns that task.
+    /// Waits for a task of the service to report an error containing `text`, and returns the task.
     pub fn wait_error(&self, node: &str, service: &str, text: &str) -> TaskRow {
-        eventually(&format!("a task of {service} says {text:?}"), || {
+        eventually(&format!("a task of {service} reports {text:?}"), || {
             let tasks = self.tasks(node, service);
             let task = tasks.iter().find(|t| t.error.contains(text)).cloned();
             task.ok_or_else(|| format!("{tasks:#?}"))
         })
     }
 
-    /// Waits until a task of the service is in `state`. Returns that task.
+    /// Waits for a task of the service to reach `state`, and returns the task.
     pub fn wait_state(&self, node: &str, service: &str, state: &str) -> TaskRow {
         eventually(&format!("a task of {service} is {state}"), || {
             let tasks = self.tasks(node, service);
@@ -53,7 +53,7 @@ impl Cluster {
         })
     }
 
-    /// The nodes of the running tasks of a service, sorted. A node is listed once for each task.
+    /// Returns the sorted hostnames of a service's running tasks, one entry per task.
     pub fn task_hosts(&self, node: &str, service: &str) -> Vec<String> {
         let mut hosts: Vec<String> =
             self.running(node, service).into_iter().map(|(_, host)| host).collect();
@@ -61,7 +61,7 @@ impl Cluster {
         hosts
     }
 
-    /// Process ids of the first processes of all containers of this cluster.
+    /// Returns the PID of the main process of every container in the cluster.
     pub fn container_pids(&self) -> BTreeSet<u32> {
         let children = |shim: u32| {
             let path = format!("/proc/{shim}/task/{shim}/children");
@@ -72,7 +72,7 @@ impl Cluster {
     }
 }
 
-/// Removes the quotes around an error.
+/// Strips the surrounding quotes from an error message.
 fn unquote(error: &str) -> &str {
     error.strip_prefix('"').and_then(|e| e.strip_suffix('"')).unwrap_or(error)
 }

@@ -1,4 +1,4 @@
-//! A terminal with a command on it, on which a test types and reads.
+//! Pseudo-terminal for testing interactive commands.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -13,24 +13,24 @@ use parking_lot::Mutex;
 use crate::command::Outcome;
 use crate::wait::eventually;
 
-/// The command ends with it.
+/// A command running on a pseudo-terminal. The command is killed on drop.
 pub struct Terminal {
     child: Child,
     keyboard: File,
     path: PathBuf,
     screen: Arc<Mutex<String>>,
-    /// Bytes of the screen that were waited for already.
+    /// Number of output bytes already consumed by [`Self::wait_for`].
     consumed: usize,
 }
 
 impl Terminal {
-    /// Runs `command` on a terminal of 24 lines and 80 columns.
+    /// Runs `command` on a terminal with 24 rows and 80 columns.
     pub fn run(command: &Command) -> Self {
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-        let pty = openpty(&size, None).expect("a terminal");
-        let path = ttyname(&pty.slave).expect("it has a name");
-        let slave = || Stdio::from(pty.slave.try_clone().expect("a copy"));
-        // The terminal must be that of a session to send signals.
+        let pty = openpty(&size, None).expect("failed to open pty");
+        let path = ttyname(&pty.slave).expect("failed to get pty name");
+        let slave = || Stdio::from(pty.slave.try_clone().expect("failed to duplicate pty slave"));
+        // Only a session's controlling terminal generates signals.
         let mut setsid = Command::new("setsid");
         setsid.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
@@ -42,23 +42,24 @@ impl Terminal {
         let child = setsid.stdin(slave()).stdout(slave()).stderr(slave()).spawn();
         let screen = Arc::<Mutex<String>>::default();
         let keyboard = File::from(pty.master);
-        let shared = (keyboard.try_clone().expect("a copy"), screen.clone());
+        let shared =
+            (keyboard.try_clone().expect("failed to duplicate pty master"), screen.clone());
         std::thread::spawn(move || {
             let ((mut output, screen), mut buffer) = (shared, [0; 4096]);
-            // The end is an error: the command has closed its side.
+            // The read fails once the command has closed the slave side.
             while let Ok(count @ 1..) = output.read(&mut buffer) {
                 screen.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
-        Self { child: child.expect("setsid starts"), keyboard, path, screen, consumed: 0 }
+        Self { child: child.expect("failed to start setsid"), keyboard, path, screen, consumed: 0 }
     }
 
-    /// Types these keys.
+    /// Writes `keys` to the terminal as keyboard input.
     pub fn type_keys(&mut self, keys: &str) {
-        self.keyboard.write_all(keys.as_bytes()).expect("the terminal is open");
+        self.keyboard.write_all(keys.as_bytes()).expect("failed to write to terminal");
     }
 
-    /// Waits until `text` is shown after what was waited for before. Returns all that is new, up to its end.
+    /// Waits for `text` to appear after the previous match. Returns the new output up to and including `text`.
     pub fn wait_for(&mut self, text: &str) -> String {
         let end = eventually(&format!("the terminal shows {text:?}"), || {
             let screen = self.screen.lock();
@@ -71,16 +72,16 @@ impl Terminal {
         self.screen.lock()[start..end].to_owned()
     }
 
-    /// Gives the terminal another size.
+    /// Resizes the terminal.
     pub fn resize(&self, rows: u16, columns: u16) {
         let size = ["rows", &rows.to_string(), "columns", &columns.to_string()];
         Outcome::run(Command::new("stty").arg("-F").arg(&self.path).args(size)).ok();
     }
 
-    /// Waits for the end of the command. Returns its exit code.
+    /// Waits for the command to exit and returns its exit code.
     pub fn wait(mut self) -> Option<i32> {
-        eventually("the command on the terminal ends", || {
-            let status = self.child.try_wait().expect("a child");
+        eventually("the command on the terminal exits", || {
+            let status = self.child.try_wait().expect("failed to poll child process");
             status.map(|status| status.code()).ok_or_else(|| self.screen.lock().clone())
         })
     }

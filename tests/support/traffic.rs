@@ -1,5 +1,5 @@
-//! Sends requests at a constant rate, each by a new connection, while something is done to the cluster. It needs little
-//! processor time, as it shares the machine with the cluster.
+//! Load generator that sends requests at a constant rate, each on a new connection, while a test changes the cluster. It
+//! uses little CPU because it shares the machine with the cluster.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -10,42 +10,42 @@ use std::time::{Duration, Instant};
 
 use crate::container::Container;
 
-/// Clients of each path, which is also the number of requests that may be in progress on it.
+/// Number of clients per target, and therefore the maximum number of concurrent requests to it.
 const CLIENTS: u32 = 4;
-/// How long a request may take, as in usual programs.
+/// Request timeout, chosen to match typical clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How late a request may be sent if the machine is busy. Later ones are left out.
+/// Maximum lag behind the schedule on a busy machine. Requests that are further behind are skipped.
 const MAX_LAG: Duration = Duration::from_millis(500);
 
-/// A path to a service: the client and the address.
+/// A client and the service address it sends requests to.
 #[derive(Debug, Clone)]
 pub struct Target<'c> {
-    /// The client's container. None means the machine itself.
+    /// Client container, or `None` for the test machine.
     pub from: Option<&'c Container>,
-    /// An address and port of the service.
+    /// Service address and port.
     pub to: SocketAddr,
 }
 
-/// The results of the requests.
+/// Results of a load run.
 #[derive(Debug, Default)]
 pub struct LoadReport {
-    /// Time from the first to the last request.
+    /// Total duration of the run.
     pub elapsed: Duration,
-    /// How long each answered request took.
+    /// Latency of each successful request.
     pub latencies: Vec<Duration>,
-    /// When, where and why the other requests have failed.
+    /// Time, address and error of each failed request.
     pub failed: Vec<String>,
 }
 
 impl LoadReport {
-    /// Number of all requests.
+    /// Returns the total number of requests.
     pub fn total(&self) -> usize {
         self.latencies.len() + self.failed.len()
     }
 
-    /// Number of requests a second.
+    /// Returns the number of requests per second.
     pub fn rate(&self) -> f64 {
-        #[expect(clippy::cast_precision_loss, reason = "a count far below 2^52")]
+        #[expect(clippy::cast_precision_loss, reason = "the count is far below 2^52")]
         let total = self.total() as f64;
         total / self.elapsed.as_secs_f64()
     }
@@ -55,21 +55,21 @@ impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slowest = self.latencies.iter().max().copied().unwrap_or_default();
         let (total, failed, rate) = (self.total(), self.failed.len(), self.rate());
-        write!(f, "{total} requests, {rate:.0}/s, {failed} failed, slowest answer {slowest:.1?}")
+        write!(f, "{total} requests, {rate:.0}/s, {failed} failed, max latency {slowest:.1?}")
     }
 }
 
-/// Does `work` while this many requests a second are sent, distributed over all `ways`.
+/// Runs `work` while sending `per_second` requests per second, spread across `targets`.
 pub fn under_load<T>(
     targets: &[Target<'_>],
     per_second: u32,
     work: impl FnOnce() -> T,
 ) -> (LoadReport, T) {
-    let clients = u32::try_from(targets.len()).expect("few ways") * CLIENTS;
+    let clients = u32::try_from(targets.len()).expect("too many targets") * CLIENTS;
     let interval = Duration::from_secs(1) * clients / per_second;
     let (start, stop) = (Instant::now(), AtomicBool::new(false));
     let client = |target: &Target<'_>, number: u32| {
-        // The clients do not start at the same moment.
+        // Stagger the clients' start times.
         let first = start + interval * number / clients;
         let run = || run_client(target.to, (start, first), interval, &stop);
         target.from.map_or_else(run, |container| container.in_network(run))
@@ -84,7 +84,7 @@ pub fn under_load<T>(
         stop.store(true, Ordering::Relaxed);
         let mut all = LoadReport::default();
         for client in handles {
-            let report = client.join().expect("a client notes its errors");
+            let report = client.join().expect("client thread panicked");
             all.latencies.extend(report.latencies);
             all.failed.extend(report.failed);
         }

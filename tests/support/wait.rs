@@ -1,20 +1,20 @@
-//! Waits for conditions. No other part of the tests sleeps.
+//! Polling helpers. No other test code sleeps.
 
 use std::fmt::Debug;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-/// Pause between two checks of a condition.
+/// Interval between checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a condition may take, which is enough on a busy machine.
+/// Default timeout, long enough for a busy machine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `condition` is met. Panics with its last result after the deadline.
+/// Polls `condition` until it returns `Ok`. Panics with the last error on timeout.
 pub fn eventually<T: Debug>(description: &str, condition: impl FnMut() -> Result<T, String>) -> T {
     eventually_within(DEFAULT_TIMEOUT, description, condition)
 }
 
-/// Like [`until`], with another deadline.
+/// Like [`eventually`], but with a custom timeout.
 pub fn eventually_within<T: Debug>(
     timeout: Duration,
     description: &str,
@@ -25,7 +25,7 @@ pub fn eventually_within<T: Debug>(
         match condition() {
             Ok(value) => return value,
             Err(last) if start.elapsed() > timeout => {
-                panic!("{description}: not within {timeout:?}; last seen: {last}")
+                panic!("{description}: timed out after {timeout:?}; last result: {last}")
             }
             Err(_) => park_timeout(POLL_INTERVAL),
         }

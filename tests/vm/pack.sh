@@ -7,7 +7,7 @@
 # BIN_DIR contains each BINARY. TESTS is the engine's test binary, KERNEL an unpacked kernel package,
 # and OUT the directory in which `initramfs` and `vmlinuz` are created.
 set -eu
-here=$(cd "$(dirname "$0")" && pwd)
+script_dir=$(cd "$(dirname "$0")" && pwd)
 [ $# -gt 4 ] || { echo "usage: pack.sh BIN_DIR TESTS KERNEL OUT BINARY..." >&2; exit 2; }
 bin_dir=$(cd "$1" && pwd)
 tests=$(realpath "$2")
@@ -15,7 +15,7 @@ kernel=$(realpath "$3")
 mkdir -p "$4"
 out=$(realpath "$4")
 shift 4
-. "$here/../../deploy/demo/archive.sh"
+. "$script_dir/../../deploy/demo/archive.sh"
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT INT TERM
@@ -71,10 +71,10 @@ printf 'root:x:0:0::/root:/bin/sh\n' >etc/passwd
 printf 'root:x:0:\n' >etc/group
 printf '127.0.0.1\tlocalhost\n' >etc/hosts
 : >etc/resolv.conf
-cp -r "$here"/guest/* vm/
+cp -r "$script_dir"/guest/* vm/
 mv vm/init init
 chmod 0755 init
-sh "$here/../../deploy/demo/busybox.sh" vm/busybox.tar
+sh "$script_dir/../../deploy/demo/busybox.sh" vm/busybox.tar
 
 find . | LC_ALL=C sort >"$work/list"
 # Not compressed: decompression is slow under emulation.

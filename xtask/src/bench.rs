@@ -1,22 +1,22 @@
-//! `cargo xtask bench`: measures how fast services start and how much memory they need, and prints JSON lines and a table. With
-//! `--peer SCRIPT`, which makes hosts with Docker, both systems are measured in the same run.
+//! `cargo xtask bench`: measures service start time and memory usage, and prints JSON lines and a table. With `--peer
+//! SCRIPT`, where the script creates Docker hosts, both systems are measured in the same run.
 //!
-//! - [`system`]: what is measured: this project in a lab, or Docker in one.
-//! - [`measure`]: the measurements, the same for both.
-//! - [`containers`]: containers by hand, through Docker's command line.
-//! - [`images`]: `bench images`: builds, and the way to a registry and back.
-//! - [`memory`]: the share of memory that processes really use.
-//! - [`report`]: lines and table; pure.
-//! - [`store`]: `bench store`: the managers' store alone.
-//! - [`net`]: `bench net`: the data plane and the resolver alone.
-//! - [`rolling`]: `bench rolling`: updates, a drained and a lost node under a thousand requests a second.
-//! - [`scheduler`]: `bench scheduler`: placement alone, and one change among a million tasks.
-//! - [`fleet`]: `bench fleet`: a thousand simulated agents that are given tasks all at once.
-//! - [`flood`]: `bench flood`: a manager under attack by callers without admin rights.
+//! - [`system`]: the system under test, either this project or Docker, in a lab.
+//! - [`measure`]: measurements common to both systems.
+//! - [`containers`]: standalone containers, through the Docker CLI.
+//! - [`images`]: `bench images`: image builds, pushes and pulls.
+//! - [`memory`]: proportional memory usage of processes.
+//! - [`report`]: output formatting.
+//! - [`store`]: `bench store`: the manager store.
+//! - [`net`]: `bench net`: the data plane and the DNS server.
+//! - [`rolling`]: `bench rolling`: updates, a node drain and a node failure under load.
+//! - [`scheduler`]: `bench scheduler`: placement, and a single change among a million tasks.
+//! - [`fleet`]: `bench fleet`: mass task assignment to a thousand simulated agents.
+//! - [`flood`]: `bench flood`: a manager under attack by unprivileged callers.
 //! - [`scale`]: `bench scale`: one network with hundreds of services.
-//! - [`transfer`]: `bench transfer`: a GiB over a bad wire.
-//! - [`example`]: runs the programs of the packages that measure. `bench names`, how soon all nodes know of a change, is one of
-//!   them alone, and so is `bench page`, how soon the web page is painted and what it costs a manager.
+//! - [`transfer`]: `bench transfer`: a 1 GiB transfer over an unreliable link.
+//! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns` and
+//!   `bench web-ui`.
 
 mod containers;
 mod example;
@@ -45,19 +45,19 @@ use report::Report;
 use system::{Swarmd, System};
 
 const USAGE: &str =
-    "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [WHAT…] |
-       net [WHAT…] | names | api | page |
+    "usage: cargo xtask bench [--peer SCRIPT] | containers|images [--peer SCRIPT] | store [NAME…] |
+       net [NAME…] | dns | api | web-ui |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        rolling [UPDATES] | flood [SECONDS]";
 
-/// The programs of this project in release mode.
+/// Builds the release binaries and returns this project as a system under test.
 fn prepare() -> Result<Swarmd> {
     setup::run()?;
     workspace::build_release()?;
     Swarmd::new(&workspace::metadata()?.target)
 }
 
-/// Measures everything and prints the results.
+/// Runs the selected benchmark and prints the results.
 pub fn run(args: &[String]) -> Result<()> {
     let script = match args {
         [] => None,
@@ -68,7 +68,7 @@ pub fn run(args: &[String]) -> Result<()> {
             return scheduler::run(tasks);
         }
         [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => return fleet::run(sizes),
-        [command] if command == "names" || command == "page" => {
+        [command] if command == "dns" || command == "web-ui" => {
             return example::measure_labs(command, Report::default());
         }
         [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => {
@@ -95,14 +95,14 @@ pub fn run(args: &[String]) -> Result<()> {
     if let Some(script) = script {
         match Docker::find(&script)? {
             Ok(mut docker) => measure::run_all(&mut docker, &mut report)?,
-            Err(reason) => println!("skipped: no figures of the peer: {reason}"),
+            Err(reason) => println!("skipping peer measurements: {reason}"),
         }
     }
     println!("\n{}", report.table());
     Ok(())
 }
 
-/// `bench containers`: only those that people run by hand.
+/// `bench containers`: standalone containers only.
 fn containers(script: Option<&Path>) -> Result<()> {
     let mut report = Report::default();
     for_each_system(prepare()?, script, |system| containers::measure(system, &mut report))?;
@@ -110,7 +110,7 @@ fn containers(script: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// `bench images`: also against programs that need no daemon.
+/// `bench images`: also compares with daemonless tools.
 fn images(script: Option<&Path>) -> Result<()> {
     let (swarmd, dir, mut report) = (prepare()?, images::WorkDir::new()?, Report::default());
     let base = swarmd.image.display().to_string();
@@ -120,7 +120,7 @@ fn images(script: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// Measures one node of this project, and one of the peer that the script brings up.
+/// Measures a single node of this project and, if a script is specified, of the peer.
 fn for_each_system(
     swarmd: Swarmd,
     script: Option<&Path>,
@@ -129,7 +129,7 @@ fn for_each_system(
     let mut systems: Vec<Box<dyn System>> = vec![Box::new(swarmd)];
     match script.map(Docker::find).transpose()? {
         Some(Ok(docker)) => systems.push(Box::new(docker)),
-        Some(Err(reason)) => println!("skipped: no figures of the peer: {reason}"),
+        Some(Err(reason)) => println!("skipping peer measurements: {reason}"),
         None => {}
     }
     for mut system in systems {
@@ -140,7 +140,7 @@ fn for_each_system(
     Ok(())
 }
 
-/// `bench api`: what Docker's API costs a daemon where nobody uses it, and how long its clients wait for long lists.
+/// `bench api`: idle memory overhead of the Docker API, and the latency of large lists.
 fn api() -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-docker-api", "memory", &mut report, |_| {})?;

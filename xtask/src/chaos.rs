@@ -1,5 +1,5 @@
-//! `cargo xtask chaos`: runs the end-to-end test of that name in full size, with updates under load while nodes are cut off
-//! and daemons are killed.
+//! `cargo xtask chaos`: runs the `chaos` end-to-end test at full size, with updates under load while nodes are
+//! partitioned and daemons are killed.
 
 use anyhow::{Context, Result, bail};
 
@@ -9,16 +9,16 @@ use crate::{setup, workspace};
 
 const USAGE: &str = "usage: cargo xtask chaos [--services N] [--updates N]";
 
-/// Runs the test, by default with 14 services and 150 updates.
+/// Runs the test (default: 14 services and 150 updates).
 pub fn run(args: &[String]) -> Result<()> {
     let (mut services, mut updates) = (14_u32, 150_u32);
     for pair in args.chunks(2) {
-        let [name, value] = pair else { bail!("{} has no value\n\n{USAGE}", pair[0]) };
+        let [name, value] = pair else { bail!("{} requires a value\n\n{USAGE}", pair[0]) };
         let number = value.parse().with_context(|| format!("{name} {value}: not a number"))?;
         match name.as_str() {
             "--services" => services = number,
             "--updates" => updates = number,
-            _ => bail!("there is no option {name}\n\n{USAGE}"),
+            _ => bail!("unknown option {name}\n\n{USAGE}"),
         }
     }
     setup::run()?;
@@ -28,5 +28,5 @@ pub fn run(args: &[String]) -> Result<()> {
     command.env("SWARM_CHAOS_SERVICES", services.to_string());
     command.env("SWARM_CHAOS_UPDATES", updates.to_string());
     command.args(["test", "--locked", "--package", "swarm-tests", "--test", "e2e", "--"]);
-    process::run(command.args(["breaker::", "--nocapture"]))
+    process::run(command.args(["chaos::", "--nocapture"]))
 }

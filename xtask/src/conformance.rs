@@ -1,5 +1,5 @@
-//! `cargo xtask conformance FILE…`: builds and runs the runner of conformance cases in `tests/conformance`. A file holds
-//! cases, or is a stack file; a folder holds stack files.
+//! `cargo xtask conformance FILE…`: builds and runs the conformance runner in `tests/conformance`. Each argument is a
+//! file of test cases, a stack file, or a directory of stack files.
 
 use std::path::{Path, absolute};
 
@@ -8,16 +8,16 @@ use anyhow::{Result, bail};
 use crate::process;
 use crate::workspace::cargo;
 
-/// Runs the cases of these files; fails if a case does.
+/// Runs the cases in these files. Fails if any case fails.
 pub fn run(files: &[String]) -> Result<()> {
     if files.is_empty() {
-        bail!("usage: cargo xtask conformance FILE|FOLDER…");
+        bail!("usage: cargo xtask conformance FILE|DIR…");
     }
     let mut command = cargo();
     command.args(["run", "--quiet", "--locked", "--package", "swarm-tests", "--bin"]);
     command.args(["conformance", "--"]);
     for file in files {
-        // The runner is started in the root, the caller may stand elsewhere.
+        // The runner starts in the repository root, which may differ from the current directory.
         command.arg(absolute(Path::new(file))?);
     }
     process::run(&mut command)

@@ -1,5 +1,5 @@
-//! `cargo xtask crash`: kills and power cuts of the store, many more than a test run has time for.
-//! The tests themselves are those of `crates/raft-store`.
+//! `cargo xtask crash`: runs the kill and power failure tests of `crates/raft-store` with many more cycles than a normal
+//! test run.
 
 use anyhow::{Context, Result, bail};
 
@@ -9,22 +9,22 @@ use crate::workspace::cargo;
 const USAGE: &str = "usage: cargo xtask crash [--cycles N] [--seed S] [--backend redb|sled]";
 const TESTS: [&str; 3] =
     ["replica::tests::crash", "replica::tests::power", "replica::tests::flips"];
-/// Tests for the other backend: the suite of the consensus library, and kills.
+/// Tests for the sled backend: the consensus library's storage suite and the kill test.
 const SLED_TESTS: [&str; 1] = ["over_sled"];
 
-/// Runs `--cycles` kills, half as many power cuts, and flips every byte of a small log and snapshot.
+/// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and snapshot.
 pub fn run(args: &[String]) -> Result<()> {
     let (mut cycles, mut seed, mut sled) = (2000_u64, 1_u64, false);
     for pair in args.chunks(2) {
-        let [name, value] = pair else { bail!("{} has no value\n\n{USAGE}", pair[0]) };
+        let [name, value] = pair else { bail!("{} requires a value\n\n{USAGE}", pair[0]) };
         let number = || value.parse().with_context(|| format!("{name} {value}: not a number"));
         match name.as_str() {
             "--cycles" => cycles = number()?,
             "--seed" => seed = number()?,
             "--backend" if value == "redb" => sled = false,
             "--backend" if value == "sled" => sled = true,
-            "--backend" => bail!("there is no backend {value}: redb or sled\n\n{USAGE}"),
-            _ => bail!("there is no option {name}\n\n{USAGE}"),
+            "--backend" => bail!("unknown backend {value}: expected redb or sled\n\n{USAGE}"),
+            _ => bail!("unknown option {name}\n\n{USAGE}"),
         }
     }
     let mut command = cargo();

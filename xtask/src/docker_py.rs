@@ -1,9 +1,9 @@
-//! `cargo xtask docker-py [AREA…]`: the integration tests of Docker's Python library against a daemon that is started for them.
-//! Those in the list of tests that must pass are run; see `tests/docker-py/must-pass.txt`.
+//! `cargo xtask docker-py [AREA…]`: runs the integration tests of the Docker SDK for Python against a temporary daemon.
+//! Only the tests listed in `tests/docker-py/must-pass.txt` are run.
 //!
-//! - [`list`]: the list, by areas.
-//! - [`suite`]: the tests and what they run on, from the registry of Python packages.
-//! - [`images`]: what they expect the daemon to have.
+//! - [`list`]: the required tests, grouped by area.
+//! - [`suite`]: the tests and their dependencies, downloaded from PyPI.
+//! - [`images`]: the images that the tests require.
 
 mod images;
 mod list;
@@ -21,16 +21,16 @@ use suite::Suite;
 
 const LAB: &str = "docker-py";
 const HOST: &str = "m1";
-/// The variable with the folder of built programs, as for the other tests.
+/// Environment variable that specifies the directory of prebuilt binaries.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
-/// The socket of Docker's API, beside the socket of `swarmctl`.
+/// File name of the Docker API socket, in the same directory as the `swarmctl` socket.
 const SOCKET: &str = "docker.sock";
 
-/// Runs the tests of these areas, or of all.
+/// Runs the tests in the given areas, or all tests.
 pub fn run(areas: &[String]) -> Result<()> {
     let areas = list::read(areas)?;
     if !setup::is_root()? {
-        bail!("docker-py starts a daemon in a namespace of its own: run it as root");
+        bail!("docker-py must be run as root to start a daemon in a new namespace");
     }
     setup::run()?;
     let dir = workspace::metadata()?.target.join("docker-py");
@@ -55,16 +55,16 @@ pub fn run(areas: &[String]) -> Result<()> {
     }
     match failed.len() {
         0 => Ok(()),
-        count => bail!("{count} tests that must pass failed: {} tells more", dir.display()),
+        count => bail!("{count} required tests failed; see the logs in {}", dir.display()),
     }
 }
 
-/// A daemon on a host of a lab. Both end when this is dropped.
+/// A daemon in a single-host lab. The lab is removed on drop.
 struct Daemon(Lab);
 
 impl Daemon {
     fn start(lab: Lab) -> Result<Self> {
-        // What an interrupted run has left.
+        // Clean up after an interrupted run.
         let _ = process::succeeds(&mut lab.lab(&["down"]));
         let daemon = Self(lab);
         process::run(&mut daemon.0.lab(&["up", "--managers", "1", "--no-cluster"]))?;
@@ -74,7 +74,7 @@ impl Daemon {
     fn socket(&self) -> Result<PathBuf> {
         let path = self.0.socket(HOST)?.with_file_name(SOCKET);
         if !path.exists() {
-            bail!("the daemon serves no socket at {}", path.display());
+            bail!("daemon socket not found at {}", path.display());
         }
         Ok(path)
     }
@@ -83,7 +83,7 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Err(error) = process::capture(&mut self.0.lab(&["down"])) {
-            eprintln!("xtask: could not take the lab {LAB} down: {error:#}");
+            eprintln!("xtask: failed to remove lab {LAB}: {error:#}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask fix`: corrects the format and the lints of all files, and lists what is left.
+//! `cargo xtask fix`: formats all files, applies lint fixes, and lists the remaining problems.
 
 use anyhow::Result;
 
@@ -6,7 +6,7 @@ use crate::process;
 use crate::workspace::cargo;
 use crate::{fuzz, setup, tidy};
 
-/// Corrects what can be corrected without a person. It runs no tests.
+/// Applies all automatic fixes. Does not run tests.
 pub fn run() -> Result<()> {
     setup::run()?;
     let clippy_args = ["--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];

@@ -1,6 +1,5 @@
-//! `cargo xtask fuzz [TARGET|all] [SECONDS]`: has the parsers read what libFuzzer makes up, guided by what each input reaches.
-//! The targets are in `tests/fuzz`, and beside them the inputs that reached something new: each run begins with those. With 0
-//! seconds it ends with them too, and shows whether an old fault is back.
+//! `cargo xtask fuzz [TARGET|all] [SECONDS]`: coverage-guided fuzzing of the parsers with libFuzzer. The targets and
+//! their corpora are in `tests/fuzz`. With 0 seconds, only the corpus is replayed, as a regression test.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,41 +11,42 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 use crate::workspace::{self, cargo};
 
-/// A workspace of its own, because the nightly compiler builds it.
+/// Directory of the fuzz targets. It is a separate workspace because it requires the nightly compiler.
 pub const DIR: &str = "tests/fuzz";
-/// Its manifest.
+/// Manifest of the fuzz workspace.
 pub const MANIFEST: &str = "tests/fuzz/Cargo.toml";
-/// This version is known to work with the targets.
+/// Pinned `cargo-fuzz` version that works with the targets.
 const TOOL: &str = "cargo-fuzz@0.13.2";
-/// How long each target runs if nobody says it, in seconds.
+/// Default run time per target in seconds.
 const DEFAULT_SECONDS: u32 = 300;
-/// A folder in memory: some targets write as much as they can.
+/// Memory-backed working directory, because some targets are write-heavy.
 const TMPFS_DIR: &str = "/dev/shm";
-/// Longest input, in bytes. What is found with longer ones is found with these too, and much later.
+/// Maximum input length in bytes. Longer inputs find the same bugs, but much more slowly.
 const MAX_INPUT_LEN: u32 = 16 << 10;
-/// Seconds after which an input is a fault in itself.
+/// An input that runs longer than this many seconds is a failure.
 const INPUT_TIMEOUT_SECS: u32 = 10;
-/// Most memory of a target, in MB. An input that takes more is a fault too.
+/// Memory limit per target in MB. Exceeding it is a failure.
 const RSS_LIMIT_MB: u32 = 1024;
-/// Runs a program in a network and on a disk of its own. Answers of a registry may lead anywhere, and a few bytes of an archive
-/// may stand for gigabytes.
-const SANDBOX_SCRIPT: &str = "ip link set lo up && mount -t tmpfs -o size=8m none . && cd \"$PWD\" && \
+/// Script that runs a target with an isolated network and a small tmpfs. Registry responses can redirect to any host,
+/// and a tiny archive can expand to gigabytes.
+const SANDBOX_SCRIPT: &str = "ip link set lo up && mount -t tmpfs -o size=8m none . && cd \
+ \"$PWD\" && \
      exec \"$0\" \"$@\"";
 
-/// A program that reads inputs.
+/// A fuzz target.
 struct Target {
     name: String,
     features: Vec<String>,
 }
 
-/// Runs one target, or all of them one after the other.
+/// Runs one target, or all targets sequentially.
 pub fn run(args: &[String]) -> Result<()> {
     let (name, seconds) = match args {
         [] => ("all", DEFAULT_SECONDS),
         [name] => (name.as_str(), DEFAULT_SECONDS),
         [name, seconds] => {
             let seconds =
-                seconds.parse().with_context(|| format!("{seconds} is no number of seconds"))?;
+                seconds.parse().with_context(|| format!("invalid number of seconds: {seconds}"))?;
             (name.as_str(), seconds)
         }
         _ => bail!("usage: cargo xtask fuzz [TARGET|all] [SECONDS]"),
@@ -55,7 +55,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let available: Vec<String> = targets.iter().map(|target| target.name.clone()).collect();
     targets.retain(|target| name == "all" || target.name == name);
     if targets.is_empty() {
-        bail!("there is no target {name}: want all or one of {}", available.join(", "));
+        bail!("unknown target {name}: expected all or one of {}", available.join(", "));
     }
     let bin_dir = build(&targets, name)?;
     targets.iter().try_for_each(|target| fuzz(&target.name, &bin_dir, seconds))
@@ -75,19 +75,19 @@ fn targets() -> Result<Vec<Target>> {
     Ok(binaries.map(target).collect())
 }
 
-/// Builds the targets and returns the folder of their programs.
+/// Builds the targets and returns the directory of their binaries.
 fn build(targets: &[Target], name: &str) -> Result<PathBuf> {
     if !process::succeeds(nightly().arg("--version")) {
-        bail!("this takes the nightly compiler: rustup toolchain install nightly");
+        bail!("fuzzing requires the nightly compiler: rustup toolchain install nightly");
     }
     if !process::succeeds(cargo().args(["fuzz", "--version"])) {
         process::run(cargo().args(["install", "--quiet", "--locked", "--debug", TOOL]))?;
     }
     let target_dir = workspace::metadata()?.target.join("fuzz");
     let mut command = nightly();
-    // The linker has nothing to gain from one large unit, and it takes twice as long to compile.
+    // A single codegen unit has no benefit here and doubles the compile time.
     command.args(["fuzz", "build", "--fuzz-dir", DIR, "--codegen-units", "16"]);
-    // Safe code needs none.
+    // Safe code does not need a sanitizer.
     command.args(["--sanitizer", "none", "--target-dir"]).arg(&target_dir);
     let features: BTreeSet<&str> =
         targets.iter().flat_map(|target| &target.features).map(String::as_str).collect();
@@ -137,23 +137,23 @@ fn fuzz(target: &str, bin_dir: &Path, seconds: u32) -> Result<()> {
     let result = process::run(
         fuzzer().arg(format!("-max_total_time={seconds}")).arg("-print_final_stats=1").arg(&inputs),
     );
-    // How often an input reaches a place would tell thousands of them apart.
+    // Ignore hit counts, which would keep thousands of near-duplicate inputs.
     process::run(fuzzer().args(["-merge=1", "-use_counters=0"]).arg(&minimized).arg(&inputs))?;
     fs::create_dir_all(corpus.parent().unwrap_or(&corpus))?;
-    // The same inputs make the same archive.
+    // Create a reproducible archive.
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--mode=u=rwX,go=rX"]);
     process::run(tar.arg("-czf").arg(&corpus).arg("-C").arg(&minimized).arg("."))?;
     result
 }
 
-/// A folder in memory that is removed at the end.
+/// Temporary directory on tmpfs, removed on drop.
 struct ScratchDir(PathBuf);
 
 impl ScratchDir {
     fn new(target: &str) -> Result<Self> {
         let path = Path::new(TMPFS_DIR).join(format!("xtask-fuzz-{target}-{}", std::process::id()));
-        fs::create_dir_all(&path).context("make a folder in memory")?;
+        fs::create_dir_all(&path).context("failed to create scratch directory")?;
         Ok(Self(path))
     }
 }

@@ -1,4 +1,4 @@
-//! Commands of `swarmctl` for a lab or for one of its nodes.
+//! Builds `swarmctl` commands for a lab or one of its nodes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,16 +8,16 @@ use serde_json::Value;
 
 use crate::process;
 
-/// One host of a lab.
+/// A lab host.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Host {
     pub name: String,
     pub address: String,
-    /// The process id of its `swarmd`, while that runs.
+    /// PID of the host's `swarmd`, if it is running.
     pub pid: Option<u32>,
 }
 
-/// The name of a lab, and the programs that it uses.
+/// Handle to a lab: its name and the directory of its binaries.
 #[derive(Debug, Clone)]
 pub struct Lab {
     bin_dir: PathBuf,
@@ -25,33 +25,35 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Names a lab without making it.
+    /// Creates a handle. Does not create the lab.
     pub fn new(bin_dir: &Path, name: &str) -> Self {
         Self { bin_dir: bin_dir.to_owned(), name: name.to_owned() }
     }
 
-    /// `swarmctl lab …` of this lab.
+    /// Returns a `swarmctl lab` command for this lab.
     pub fn lab(&self, args: &[&str]) -> Command {
         let mut command = self.swarmctl();
         command.arg("lab").args(args).env("SWARM_LAB", &self.name);
         command
     }
 
-    /// The address of this node's daemon, as a value of `SWARM_HOST`.
+    /// Returns the `SWARM_HOST` value for a node's daemon.
     fn host(&self, node: &str) -> Result<String> {
         let export = process::capture(&mut self.lab(&["env", node]))?;
         let host = export.trim().strip_prefix("export SWARM_HOST=");
-        host.map(str::to_owned).with_context(|| format!("swarmctl lab env {node} said {export}"))
+        host.map(str::to_owned)
+            .with_context(|| format!("unexpected output from swarmctl lab env {node}: {export}"))
     }
 
-    /// The path of that socket.
+    /// Returns the path of a node's daemon socket.
     pub fn socket(&self, node: &str) -> Result<PathBuf> {
         let host = self.host(node)?;
         let path = host.strip_prefix("unix://");
-        path.map(PathBuf::from).with_context(|| format!("{node} does not listen on a path: {host}"))
+        path.map(PathBuf::from)
+            .with_context(|| format!("{node} is not listening on a Unix socket: {host}"))
     }
 
-    /// `swarmctl …` for this node, which must be in the lab.
+    /// Returns a `swarmctl` command that targets a node of the lab.
     pub fn on(&self, node: &str, args: &[&str]) -> Result<Command> {
         let host = self.host(node)?;
         let mut command = self.swarmctl();
@@ -68,14 +70,15 @@ impl Lab {
 
     fn swarmctl(&self) -> Command {
         let mut command = Command::new(self.bin_dir.join("swarmctl"));
-        // What the caller's shell points at is no concern of this lab.
+        // Ignore the daemon selected in the caller's shell.
         command.env_remove("SWARM_HOST").current_dir(crate::workspace::root());
         command
     }
 }
 
 fn parse_host(line: &str) -> Result<Host> {
-    let value: Value = serde_json::from_str(line).context("read what swarmctl lab ls says")?;
+    let value: Value =
+        serde_json::from_str(line).context("failed to parse output of swarmctl lab ls")?;
     let text = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
     let state = text("State");
     let pid = state.strip_prefix("running (pid ").and_then(|rest| rest.strip_suffix(')'));

@@ -1,5 +1,5 @@
-//! `cargo xtask VERB`: the commands for work on this repository, for people and for `.ci/run`. They use the product only by its
-//! programs.
+//! `cargo xtask MAX_COMMAND_LEN`: development tasks for this repository, also used by `.ci/run`. The tasks interact with
+//! the product only through its binaries.
 #![forbid(unsafe_code)]
 
 mod bench;
@@ -26,35 +26,35 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 const USAGE: &str = "\
-usage: cargo xtask VERB
+usage: cargo xtask COMMAND
 
-  setup              install what building, running, testing and verifying need (apt, as root)
-  quickstart         three nodes on this machine with a real stack on them
-  test [FILTER…]     setup, then every test (or those whose names match)
-  verify             format, lints, house rules, tests: changes nothing, what CI runs
-  fix                the same, mending what can be mended; runs no tests
-  tidy               the house rules alone
-  package            what users install, in target/package: a Debian package and an archive
-  bench [--peer SCRIPT]  speed and memory; with a script that makes hosts with Docker, also theirs
-  bench store [WHAT…]  the store alone: durable writes, failover, reopening, tables
-  bench net [WHAT…]  the data plane alone
-  bench fleet [AGENTS] [TASKS]  the leader alone, with simulated agents that get tasks all at once
-  bench scale [SERVICES]  whether services start as fast when there are hundreds (minutes)
-  bench containers|images [--peer SCRIPT]  Docker's command line here and with Docker behind it
-  bench names        how soon the resolvers of all nodes know of a change
-  bench page         how soon the web page is painted, and what a hundred open ones cost (minutes)
-  bench api          Docker's API: its memory, and how long clients wait for its long lists
-  bench flood [SECONDS]  a manager's memory, sessions and latency while it is flooded
-  bench rolling [UPDATES]  what clients notice of updates, a drained and a lost node (minutes)
-  breaker [--services N] [--updates N]
-                     updates under load, cuts and kills: no request lost, no wrong entry (minutes)
-  conformance FILE…  compares how the same inputs are read and checked here and by Docker
-  docker-py [AREA…]  the tests of Docker's Python library, against a daemon of ours
+  setup              Install build, runtime and test dependencies (apt; requires root)
+  quickstart         Start a local three-node cluster with an example stack
+  test [FILTER…]     Run setup, then all tests or the tests that match a filter
+  verify             Check formatting, lints, repository rules and tests (as in CI)
+  fix                Apply formatting and lint fixes; does not run tests
+  tidy               Check only the repository rules
+  package            Build a Debian package and a tarball in target/package
+  bench [--peer SCRIPT]  Measure speed and memory; SCRIPT creates Docker hosts to compare
+  bench store [NAME…]  Benchmark the store: durable writes, failover, reopening, tables
+  bench net [NAME…]  Benchmark the data plane
+  bench fleet [AGENTS] [TASKS]  Benchmark the leader with simulated agents
+  bench scale [SERVICES]  Measure start time with hundreds of services (slow)
+  bench containers|images [--peer SCRIPT]  Benchmark Docker CLI commands against swarmd and Docker
+  bench dns          Measure DNS propagation latency
+  bench web-ui       Measure web UI paint time and CPU usage (slow)
+  bench api          Measure Docker API memory and list latency
+  bench flood [SECONDS]  Measure a manager's memory, sessions and latency under a flood
+  bench rolling [UPDATES]  Measure the client impact of updates, drains and failures (slow)
+  chaos [--services N] [--updates N]
+                     Run updates under load with partitions and kills (slow)
+  conformance FILE…  Compare input parsing and validation with Docker
+  docker-py [AREA…]  Run the Docker SDK for Python tests against swarmd
   crash [--cycles N] [--seed S] [--backend redb|sled]
-                     kill the store and cut its power so often: nothing may be lost
-  fuzz [TARGET|all] [SECONDS]  has parsers read what libFuzzer makes up (nightly compiler)
-  sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]  managers on a simulated network
-  vm [SUITE…]        test the daemon and the engine in a VM with cgroup v2 (minutes); suites:
+                     Test store durability across kills and power failures
+  fuzz [TARGET|all] [SECONDS]  Fuzz the parsers with libFuzzer (requires nightly Rust)
+  sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]  Run managers in the simulator
+  vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
                      smoke, limits, delegation, security, engine";
 
 fn main() -> ExitCode {
@@ -75,7 +75,7 @@ fn run(args: &[String]) -> Result<()> {
         "test"
             | "package"
             | "bench"
-            | "breaker"
+            | "chaos"
             | "conformance"
             | "crash"
             | "docker-py"
@@ -99,7 +99,7 @@ fn run(args: &[String]) -> Result<()> {
         "tidy" => tidy::run(),
         "package" => package::run(wait_converged),
         "bench" => bench::run(wait_converged),
-        "breaker" => chaos::run(wait_converged),
+        "chaos" => chaos::run(wait_converged),
         "conformance" => conformance::run(wait_converged),
         "crash" => crash::run(wait_converged),
         "docker-py" => docker_py::run(wait_converged),
@@ -110,6 +110,6 @@ fn run(args: &[String]) -> Result<()> {
             println!("{USAGE}");
             Ok(())
         }
-        _ => bail!("there is no verb {command}\n\n{USAGE}"),
+        _ => bail!("unknown command {command}\n\n{USAGE}"),
     }
 }

@@ -1,7 +1,7 @@
-//! `cargo xtask package`: what users install, in `target/package`: a Debian package, an archive for all other systems, and
-//! the debug symbols of both.
+//! `cargo xtask package`: builds the release artifacts in `target/package`: a Debian package, a tarball for other
+//! systems, and their debug symbols.
 //!
-//! - [`tree`]: the installed files, as both have them.
+//! - [`tree`]: the installation tree shared by both formats.
 //! - [`debian`]: the Debian package.
 
 mod debian;
@@ -15,20 +15,20 @@ use anyhow::{Context, Result, bail};
 use crate::{process, workspace};
 use tree::Tree;
 
-/// The version of what is packaged.
+/// Default package version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Flags of the command.
+/// Command-line options.
 #[derive(Debug, PartialEq)]
 struct Options {
-    /// The folder of built programs. Without it, they are built.
+    /// Directory of prebuilt binaries. If unset, the binaries are built.
     bin_dir: Option<PathBuf>,
-    /// The folder for the packages, by default `target/package`.
+    /// Output directory (default: `target/package`).
     output: Option<PathBuf>,
     version: String,
 }
 
-/// Makes all packages and prints their paths.
+/// Builds all packages and prints their paths.
 pub fn run(args: &[String]) -> Result<()> {
     let options = parse(args)?;
     let target = workspace::metadata()?.target;
@@ -46,7 +46,7 @@ pub fn run(args: &[String]) -> Result<()> {
     if process::is_installed("dpkg-deb") {
         artifacts.push(debian::build(&tree, &output, &options.version)?);
     } else {
-        println!("there is no dpkg-deb here: no Debian package is made");
+        println!("dpkg-deb is not installed; skipping the Debian package");
     }
     artifacts.push(archive(&output, &name, &format!("{name}.tar.gz"))?);
     artifacts.push(archive(
@@ -65,18 +65,18 @@ fn parse(args: &[String]) -> Result<Options> {
     let mut options = Options { bin_dir: None, output: None, version: VERSION.into() };
     let mut args = args.iter();
     while let Some(flag) = args.next() {
-        let mut value = || args.next().with_context(|| format!("{flag} wants a value"));
+        let mut value = || args.next().with_context(|| format!("{flag} requires a value"));
         match flag.as_str() {
             "--programs" => options.bin_dir = Some(value()?.into()),
             "--output" => options.output = Some(value()?.into()),
             "--version" => options.version = value()?.clone(),
-            _ => bail!("package takes --programs, --output and --version, but got {flag}"),
+            _ => bail!("expected --programs, --output or --version, but got {flag}"),
         }
     }
     Ok(options)
 }
 
-/// Packs a folder of `output`, and removes it.
+/// Archives a subdirectory of `output` and removes it.
 fn archive(output: &Path, dir: &str, name: &str) -> Result<PathBuf> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file", name]);

@@ -1,5 +1,5 @@
-//! `cargo xtask quickstart`: from a clean clone to a real stack on three nodes of this machine. Safe to
-//! run again: what is there already is left as it is.
+//! `cargo xtask quickstart`: deploys an example stack to a local three-node cluster, starting from a clean clone.
+//! Idempotent: existing resources are reused.
 
 mod http;
 
@@ -15,16 +15,16 @@ use crate::{setup, workspace};
 const MANAGERS: &str = "3";
 const STACK: &str = "demo";
 const COMPOSE: &str = "deploy/demo/compose.yaml";
-/// The service with the published port, and the port.
+/// Name and published port of the frontend service.
 const FRONT: (&str, u16) = ("demo_nginx", 8080);
 const IMAGES: [&str; 3] = ["nginx", "redis", "web"];
-/// The default name of a lab in `swarmctl`.
+/// Default lab name of `swarmctl`.
 const LAB: &str = "lab";
 
-/// Runs all steps. Each one prints its commands.
+/// Runs all steps and prints each command.
 pub fn run() -> Result<()> {
     if !setup::is_root()? {
-        bail!("quickstart makes network namespaces and mounts: run it as root");
+        bail!("quickstart must be run as root to create network namespaces and mounts");
     }
     setup::run()?;
     let target = workspace::metadata()?.target;
@@ -37,7 +37,7 @@ pub fn run() -> Result<()> {
     let (host, url, page) = fetch_demo_page(&lab)?;
     println!();
     process::run(&mut lab.on("m1", &["stack", "ps", "--filter", RUNNING, STACK])?)?;
-    println!("\n{url} on {}, which runs no task of {}, answers:\n", host.name, FRONT.0);
+    println!("\nResponse from {url} on {}, which runs no task of {}:\n", host.name, FRONT.0);
     for line in page.lines() {
         println!("    {line}");
     }
@@ -47,20 +47,20 @@ pub fn run() -> Result<()> {
 
 const RUNNING: &str = "desired-state=running";
 
-/// Loads the images on the first node. The others fetch them from there.
+/// Loads the images on the first node. The other nodes fetch them from that node.
 fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
     let mut script = Command::new("deploy/demo/images.sh");
     script.current_dir(workspace::root()).arg(dir).arg(bin_dir.join("demo-web"));
     process::run(&mut script)?;
     for image in IMAGES {
         let archive = dir.join(format!("{image}.tar"));
-        let archive = archive.to_str().context("the target folder's path is not UTF-8")?;
+        let archive = archive.to_str().context("target directory path is not valid UTF-8")?;
         process::run(&mut lab.on("m1", &["image", "load", "-i", archive])?)?;
     }
     Ok(())
 }
 
-/// Fetches the page from a node without tasks of the web service.
+/// Fetches the demo page through a node that runs no frontend task.
 fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
     let (service, port) = FRONT;
     let args = ["service", "ps", "--filter", RUNNING, "--format", "{{.Node}}", service];
@@ -70,7 +70,8 @@ fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
     let host = hosts.find(|host| !task_nodes.contains(&host.name.as_str()));
     let host = host.with_context(|| format!("every node runs a task of {service}"))?;
     let url = format!("http://{}:{port}/", host.address);
-    let page = http::fetch(&host.address, port).with_context(|| format!("fetch {url}"))?;
+    let page =
+        http::fetch(&host.address, port).with_context(|| format!("failed to fetch {url}"))?;
     Ok((host, url, page))
 }
 
@@ -78,19 +79,19 @@ fn print_next_steps(bin_dir: &Path, lab: &str, url: &str) {
     let export = if lab == LAB { String::new() } else { format!("\n  export SWARM_LAB={lab}") };
     println!(
         "
-Go on:
+Next steps:
   export PATH=\"{}:$PATH\"{export}
-  eval \"$(swarmctl lab env m1)\"         # talk to m1; m2 and m3 do as well
-  curl {url}       # again: another task answers
+  eval \"$(swarmctl lab env m1)\"         # connect to m1 (or m2, m3)
+  curl {url}       # repeat to reach another task
   swarmctl service scale demo_web=5
   swarmctl service logs demo_web
-  swarmctl lab kill m3                  # its containers go on; bring it back: lab start m3
+  swarmctl lab kill m3                  # containers keep running; restart: lab start m3
 
-Take it down, with all that it made:
+Remove the cluster and all of its data:
   swarmctl lab down
 
-These programs are built for a first look.
-Packages for hosts that stay: cargo xtask package",
+These binaries are debug builds for evaluation.
+To build release packages: cargo xtask package",
         bin_dir.display()
     );
 }

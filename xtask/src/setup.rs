@@ -1,10 +1,10 @@
-//! `cargo xtask setup`: installs by apt what this machine lacks. Other commands call it too. If nothing is missing, it changes
-//! nothing and needs no root.
+//! `cargo xtask setup`: installs missing system packages with apt. Other commands also call it. If all packages are
+//! present, it makes no changes and does not require root.
 //!
 //! - [`apt`]: the package manager.
-//! - [`policy`]: keeps packages from starting services.
-//! - [`python`]: environments of Python packages.
-//! - [`clients`]: programs that only tests use, and only if they can be had.
+//! - [`policy`]: prevents packages from starting services.
+//! - [`python`]: Python virtual environments.
+//! - [`clients`]: optional third-party clients for tests.
 
 pub mod apt;
 pub mod clients;
@@ -16,16 +16,16 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 use crate::workspace::cargo;
 
-/// How to find out whether a package is needed, as its content may have been installed without apt.
+/// Check for a requirement. The package database is not used, because software may have been installed without apt.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
     Binary(&'static str),
-    /// A library by its name in pkg-config.
+    /// A library, by its pkg-config name.
     Library(&'static str),
     File(&'static str),
 }
 
-/// Something that the project needs on the machine.
+/// A required system package.
 #[derive(Debug, Clone, Copy)]
 struct Requirement {
     package: &'static str,
@@ -37,47 +37,43 @@ const fn require(package: &'static str, probe: Probe, reason: &'static str) -> R
     Requirement { package, probe, reason }
 }
 
-/// Everything that is needed. Protocol files are compiled by a Rust crate, and aws-lc builds without cmake.
+/// All required packages. Protobuf files are compiled by a Rust crate, and aws-lc builds without CMake.
 const REQUIREMENTS: &[Requirement] = &[
-    require("gcc", Probe::Binary("cc"), "build: links, and compiles the C of aws-lc and zstd"),
-    require("libc6-dev", Probe::File("/usr/include/stdlib.h"), "build: the same"),
+    require("gcc", Probe::Binary("cc"), "build: linker, and C compiler for aws-lc and zstd"),
+    require("libc6-dev", Probe::File("/usr/include/stdlib.h"), "build: C library headers"),
     require("pkg-config", Probe::Binary("pkg-config"), "build: finds libseccomp"),
-    require("libseccomp-dev", Probe::Library("libseccomp"), "build: system call filters"),
-    require("git", Probe::Binary("git"), "tidy: lists the files of the repository"),
+    require("libseccomp-dev", Probe::Library("libseccomp"), "build: seccomp filters"),
+    require("git", Probe::Binary("git"), "tidy: lists repository files"),
     require("iproute2", Probe::Binary("ip"), "lab: links and namespaces"),
-    require("nftables", Probe::Binary("nft"), "lab: cuts and partitions; tests look at rules"),
+    require("nftables", Probe::Binary("nft"), "lab: network partitions; tests: rule inspection"),
     require("util-linux", Probe::Binary("nsenter"), "lab: enters namespaces"),
-    require("procps", Probe::Binary("ps"), "tests: look at processes"),
-    require("busybox-static", Probe::File("/bin/busybox"), "demo and tests: the smallest image"),
+    require("procps", Probe::Binary("ps"), "tests: process inspection"),
+    require("busybox-static", Probe::File("/bin/busybox"), "demo and tests: minimal image"),
+    require("wireguard-go", Probe::Binary("wireguard-go"), "bench: encryption baseline"),
     require(
-        "wireguard-go",
-        Probe::Binary("wireguard-go"),
-        "bench: what encryption is compared with",
+        "postgresql",
+        Probe::File("/usr/lib/postgresql"),
+        "tests: containerized database server",
     ),
-    require("postgresql", Probe::File("/usr/lib/postgresql"), "tests: a server in a container"),
-    require(
-        "docker-registry",
-        Probe::Binary("docker-registry"),
-        "tests: a real registry to pull from",
-    ),
-    require("openssh-server", Probe::File("/usr/sbin/sshd"), "tests: reach a cluster by ssh"),
-    require("tmux", Probe::Binary("tmux"), "tests: a terminal that tells what is on it"),
-    require("zsh", Probe::Binary("zsh"), "tests: completes names"),
-    require("fish", Probe::Binary("fish"), "tests: the same"),
-    require("chromium", Probe::Binary("chromium"), "tests: looks at the web page"),
-    require("skopeo", Probe::Binary("skopeo"), "tests: another client of registries"),
-    require("umoci", Probe::Binary("umoci"), "tests: changes images in folders"),
-    require("buildah", Probe::Binary("buildah"), "tests: makes images by itself"),
+    require("docker-registry", Probe::Binary("docker-registry"), "tests: image registry"),
+    require("openssh-server", Probe::File("/usr/sbin/sshd"), "tests: SSH transport"),
+    require("tmux", Probe::Binary("tmux"), "tests: terminal screen capture"),
+    require("zsh", Probe::Binary("zsh"), "tests: shell completion"),
+    require("fish", Probe::Binary("fish"), "tests: shell completion"),
+    require("chromium", Probe::Binary("chromium"), "tests: web UI"),
+    require("skopeo", Probe::Binary("skopeo"), "tests: third-party registry client"),
+    require("umoci", Probe::Binary("umoci"), "tests: OCI layout modification"),
+    require("buildah", Probe::Binary("buildah"), "tests: third-party image builder"),
 ];
 
-/// Installs what is missing, and prints what and why.
+/// Installs missing packages and prints the purpose of each.
 pub fn run() -> Result<()> {
     let missing: Vec<&Requirement> =
         REQUIREMENTS.iter().filter(|requirement| !is_present(requirement.probe)).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    println!("setup: this machine lacks");
+    println!("setup: installing missing packages");
     for requirement in &missing {
         println!("  {:16} {}", requirement.package, requirement.reason);
     }
@@ -88,31 +84,30 @@ pub fn run() -> Result<()> {
         .map(|requirement| requirement.package)
         .collect();
     if !still_missing.is_empty() {
-        bail!("installed {}, but what they should bring is not there", still_missing.join(", "));
+        bail!("installed {}, but the expected files are still missing", still_missing.join(", "));
     }
     Ok(())
 }
 
-/// What checks dependencies; this version is known to build with the toolchain that the project asks for.
+/// Pinned `cargo-deny` version that builds with the project's toolchain.
 const CARGO_DENY: &str = "cargo-deny@0.22.2";
 
-/// Installs cargo-deny from the registry of crates if it is missing. Unoptimised: it is built in a third of the time, and runs
-/// for seconds.
+/// Installs `cargo-deny` if it is missing. A debug build compiles three times faster and still runs in seconds.
 pub fn install_cargo_deny() -> Result<()> {
     if process::succeeds(cargo().args(["deny", "--version"])) {
         return Ok(());
     }
     let args = ["install", "--quiet", "--locked", "--debug", CARGO_DENY];
-    process::run(cargo().args(args)).context("install what checks dependencies")
+    process::run(cargo().args(args)).context("failed to install cargo-deny")
 }
 
-/// Installs these packages without starting what they bring.
+/// Installs packages without starting their services.
 pub fn install(packages: &[&str]) -> Result<()> {
     if !process::is_installed("apt-get") {
-        bail!("there is no apt-get: install by hand what matches {}", packages.join(", "));
+        bail!("apt-get not found: manually install the equivalent of {}", packages.join(", "));
     }
     if !is_root()? {
-        bail!("installing needs root: run  apt-get install {}", packages.join(" "));
+        bail!("installation requires root: run apt-get install {}", packages.join(" "));
     }
     let _policy = policy::block_service_starts()?;
     apt::install(packages)?;
@@ -120,10 +115,10 @@ pub fn install(packages: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Whether this process has the rights of root.
+/// Returns whether this process is running as root.
 pub fn is_root() -> Result<bool> {
     use std::os::unix::fs::MetadataExt;
-    let metadata = std::fs::metadata("/proc/self").context("look at /proc/self")?;
+    let metadata = std::fs::metadata("/proc/self").context("failed to stat /proc/self")?;
     Ok(metadata.uid() == 0)
 }
 

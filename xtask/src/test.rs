@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs all tests, and first installs what the machine lacks for them.
+//! `cargo xtask test`: installs missing test dependencies and runs all tests.
 
 use std::num::NonZero;
 use std::path::Path;
@@ -10,23 +10,23 @@ use crate::process;
 use crate::workspace::cargo;
 use crate::{setup, workspace};
 
-/// The variable that tells end-to-end tests where the built programs are.
+/// Environment variable that specifies the binary directory for end-to-end tests.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
-/// How many tests with clusters run at once, as in `.config/nextest.toml`: they wait more than they compute.
+/// Number of concurrent cluster tests, as in `.config/nextest.toml`. These tests are not CPU-bound.
 const MAX_CONCURRENT_CLUSTERS: usize = 3;
 const CLUSTER_TESTS: &str = "swarm-tests";
 
-/// Runs all tests, or those whose names contain one of the words.
+/// Runs all tests, or only tests with a name that contains one of the filters.
 pub fn run(filters: &[String]) -> Result<()> {
     setup::run()?;
     setup::clients::fetch()?;
     let bin_dir = workspace::build_debug()?;
-    // nextest shows progress and ends what hangs. Installing it takes eleven minutes of processor
-    // time (measured), longer than the tests: where it is missing, cargo's own runner does.
+    // nextest reports progress and kills hung tests. Installing it takes eleven minutes of CPU time, longer than the
+    // tests, so fall back to `cargo test` if it is missing.
     if process::is_installed("cargo-nextest") || has_nextest() {
         return with_nextest(&bin_dir, filters);
     }
-    println!("test: cargo-nextest is not installed, so cargo test runs the tests");
+    println!("test: cargo-nextest is not installed; using cargo test");
     with_cargo(&bin_dir, filters)
 }
 

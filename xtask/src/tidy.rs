@@ -1,8 +1,8 @@
-//! `cargo xtask tidy`: checks the house rules that neither rustc nor clippy can check. It changes no file.
+//! `cargo xtask tidy`: checks repository rules that rustc and Clippy cannot enforce. Does not modify files.
 //!
-//! - [`tree`]: the files of the repository. Only this module reads the disk.
-//! - [`source`]: a Rust file in its parts.
-//! - [`rule`]: a module for each rule.
+//! - [`tree`]: the repository's files. This is the only module that performs I/O.
+//! - [`source`]: a parsed Rust file.
+//! - [`rule`]: one module per rule.
 
 mod rule;
 mod source;
@@ -17,7 +17,7 @@ use crate::{fuzz, workspace};
 use tree::Tree;
 use violation::Violation;
 
-/// Checks everything and lists what is wrong.
+/// Runs all rules and prints the violations.
 pub fn run() -> Result<()> {
     let tree = Tree::read(&workspace::root())?;
     let mut packages = workspace::metadata()?.packages;
@@ -25,17 +25,17 @@ pub fn run() -> Result<()> {
     let mut violations = rule::check(&tree, &packages);
     violations.sort();
     if violations.is_empty() {
-        println!("tidy: {} files keep the house rules", tree.files.len());
+        println!("tidy: checked {} files, no violations", tree.files.len());
         return Ok(());
     }
     for violation in &violations {
         println!("{violation}");
     }
     println!("\n{}", summary(&violations));
-    bail!("tidy: {} places break the house rules", violations.len());
+    bail!("tidy: found {} violations", violations.len());
 }
 
-/// The number of violations of each rule in each part of the tree.
+/// Formats the number of violations per rule and repository area.
 fn summary(violations: &[Violation]) -> String {
     let mut counts: BTreeMap<(String, &str), usize> = BTreeMap::new();
     for violation in violations {

@@ -1,4 +1,4 @@
-//! `cargo xtask verify`: all checks that change no file. CI runs the same.
+//! `cargo xtask verify`: runs all checks without modifying files, as CI does.
 
 use std::path::PathBuf;
 
@@ -8,11 +8,11 @@ use crate::process;
 use crate::workspace::cargo;
 use crate::{fuzz, setup, test, tidy, vm};
 
-/// Runs the fastest checks first, so that simple mistakes are reported soon.
+/// Runs the checks, fastest first, so that simple mistakes are reported early.
 pub fn run() -> Result<()> {
     for scope in [&["--all"][..], &["--manifest-path", fuzz::MANIFEST]] {
         process::run(cargo().args(["fmt", "--check"]).args(scope))
-            .context("cargo xtask fix mends this")?;
+            .context("run cargo xtask fix to format the code")?;
     }
     tidy::run()?;
     setup::run()?;
@@ -23,27 +23,27 @@ pub fn run() -> Result<()> {
     vm::smoke_test()
 }
 
-/// Checks the dependencies: their licences, sources and known faults.
+/// Checks dependency licenses, sources and security advisories.
 fn check_dependencies() -> Result<()> {
     setup::install_cargo_deny()?;
     process::run(cargo().args(["deny", "check", "licenses", "bans", "sources"]))?;
-    // The database of advisories is a repository, and no package of any registry.
+    // The advisory database is a Git repository, so it is not available through a registry mirror.
     if !process::succeeds(cargo().args(["deny", "fetch", "db"])) && !has_advisories() {
         println!(
-            "skipped: advisories about dependencies, because their database is neither here nor \
-             can be fetched (cargo deny fetch db)"
+            "skipped: dependency advisories, because the database is not cached and could not \
+             be fetched (cargo deny fetch db)"
         );
         return Ok(());
     }
     process::run(cargo().args(["deny", "--offline", "check", "advisories"]))
 }
 
-/// Whether an earlier fetch has left the database where cargo-deny looks for it.
+/// Returns whether `cargo-deny` has a cached advisory database.
 fn has_advisories() -> bool {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
     let databases = home.and_then(|home| home.join("advisory-dbs").read_dir().ok());
-    // A fetch that failed may leave something behind that is no database.
+    // A failed fetch may leave an incomplete directory.
     databases.is_some_and(|databases| {
         databases.flatten().any(|database| database.path().join("crates").is_dir())
     })

@@ -1,4 +1,4 @@
-//! Where the repository is and which packages it has.
+//! Workspace location, metadata and build commands.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use crate::process;
 
-/// The folder with the workspace's `Cargo.toml`.
+/// Returns the directory that contains the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
-    // Cargo sets the variable for what it runs; a binary started by hand is started in the root.
+    // Cargo sets this variable for `cargo run`. If the binary is run directly, assume that the current directory is the root.
     let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     manifest_dir.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
 }
 
-/// What `cargo run` tells this program about its own package.
+/// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_VAR_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
-/// `cargo`, in the repository's root. It does not get the variables about this package: ring's build script watches them, and
-/// would take itself for changed whenever a developer turns from `cargo xtask` to `cargo build` and back.
+/// Returns a `cargo` command that runs in the repository root. This package's variables are removed, because ring's
+/// build script tracks them and would rerun on every switch between `cargo xtask` and `cargo build`.
 pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
@@ -34,69 +34,70 @@ pub fn cargo() -> Command {
     command
 }
 
-/// All programs as the tests use them, built in a quarter of the time that optimised ones take. Returns their folder.
+/// Builds all binaries in debug mode, as the tests use them, and returns their directory. This is about four times
+/// faster than a release build.
 pub fn build_debug() -> Result<PathBuf> {
-    // With fewer programs the libraries would have other features, and the tests would build them all anew.
+    // A smaller selection would enable different features, and the tests would rebuild all libraries.
     process::run(cargo().args(["build", "--locked", "--workspace", "--bins"]))?;
     Ok(metadata()?.target.join("debug"))
 }
 
-/// Release builds of all that a cluster and the demo need: the workspace's default members. With another selection, the
-/// libraries would have other features, and cargo would build them all anew.
+/// Builds the default workspace members, which cover a cluster and the demo, in release mode. A different selection
+/// would enable different features and rebuild all libraries.
 pub fn build_release() -> Result<()> {
     process::run(cargo().args(["build", "--release", "--locked"]))
 }
 
-/// One package of the workspace.
+/// A workspace package.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Package {
     pub name: String,
-    /// The path of its folder relative to the root.
+    /// Package directory relative to the repository root.
     pub dir: String,
     pub dependencies: Vec<Dependency>,
 }
 
-/// One entry of a package's dependencies.
+/// A dependency of a package.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Dependency {
     pub name: String,
-    /// Used only by the package's tests.
+    /// Whether this is a dev-dependency.
     pub dev: bool,
 }
 
-/// What cargo knows of the workspace.
+/// Parsed output of `cargo metadata`.
 #[derive(Debug)]
 pub struct Metadata {
     pub packages: Vec<Package>,
     pub target: PathBuf,
-    /// Sorted names of the binaries that a host needs: those of the default members under
-    /// `crates/`. Packages and the test VM both install exactly these.
+    /// Sorted names of the binaries installed on a host, which are the binaries of the default members under `crates/`.
+    /// Both the packages and the test VM use this list.
     pub binaries: Vec<String>,
 }
 
-/// Reads the packages of the workspace.
+/// Reads the workspace metadata.
 pub fn metadata() -> Result<Metadata> {
-    parse(&raw_metadata(".")?).context("read what cargo metadata says")
+    parse(&raw_metadata(".")?).context("failed to parse cargo metadata")
 }
 
-/// The only package of a folder that is a workspace of its own.
+/// Returns the only package of the separate workspace in `dir`.
 pub fn separate_package(dir: &str) -> Result<Package> {
     let mut packages = parse(&raw_metadata(dir)?)?.packages;
     let package = packages.pop().with_context(|| format!("{dir} has no package"))?;
     Ok(Package { dir: dir.to_owned(), ..package })
 }
 
-/// What `cargo metadata` says of the workspace in a folder of the repository. It needs no network for that.
+/// Runs `cargo metadata` for the workspace in `dir`. Does not require network access.
 pub fn raw_metadata(dir: &str) -> Result<Value> {
     let mut command = cargo();
     command.args(["metadata", "--no-deps", "--format-version", "1", "--manifest-path"]);
     let text = process::capture(command.arg(format!("{dir}/Cargo.toml")))?;
-    serde_json::from_str(&text).context("read what cargo metadata says")
+    serde_json::from_str(&text).context("failed to parse cargo metadata")
 }
 
 fn parse(value: &Value) -> Result<Metadata> {
     let root = string(&value["workspace_root"]);
-    let list = value["packages"].as_array().context("there are no packages")?;
+    let list = value["packages"].as_array().context("metadata contains no packages")?;
     let mut packages: Vec<Package> =
         list.iter().map(|package| parse_package(package, &root)).collect();
     packages.sort_by(|a, b| a.name.cmp(&b.name));

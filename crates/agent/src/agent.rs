@@ -1,4 +1,4 @@
-//! Puts the parts of the agent together, and ends them together.
+//! Agent startup and shutdown.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -37,32 +37,32 @@ use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
 use crate::usage::Meter;
 
-/// Label with the id of a container's task.
+/// Container label that holds the task ID.
 pub(crate) use swarm_api::TASK_LABEL;
 
-/// What an agent is made of.
+/// Configuration for an [`Agent`].
 pub struct AgentConfig {
     pub credentials: Credentials,
     pub engine: Engine,
     pub net: NodeNet,
     pub node_info: NodeInfo,
-    /// Folder for the records of tasks and networks.
+    /// Directory for task and network state.
     pub state_dir: PathBuf,
-    /// Addresses of the managers, as they become known.
+    /// Current manager addresses.
     pub managers: watch::Receiver<Vec<String>>,
-    /// The host's resolv.conf(5), for names that the cluster does not know.
+    /// Path to the host's resolv.conf(5), used for names outside the cluster.
     pub resolv_conf: PathBuf,
-    /// The process that resolves names for containers.
+    /// Configuration of the DNS server process for containers.
     pub dns: DnsProcessConfig,
-    /// What the node's disks have left.
+    /// Disk pressure of the node.
     pub disk: watch::Receiver<DiskPressure>,
-    /// Containers of this node that belong to no task and are in networks of the cluster.
+    /// Standalone containers attached to cluster networks.
     pub attachments: Attachments,
-    /// Where tasks find Docker's API.
+    /// Docker API sockets for tasks.
     pub docker_sockets: DockerSockets,
 }
 
-/// Why an agent cannot start.
+/// Agent startup error.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     #[error("{}: {source}", path.display())]
@@ -74,7 +74,7 @@ fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<>
     move |source| AgentError::State { path, source }
 }
 
-/// Opens the ledger. Returns the ids of the tasks in it too.
+/// Opens the task store and returns it with the IDs of the stored tasks.
 fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<String>), AgentError> {
     let task_store = TaskStore::open(dir).map_err(state_error(dir))?;
     let tasks = task_store.tasks().map_err(state_error(dir))?;
@@ -95,7 +95,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Starts from what the node's disk and kernel hold. The session follows when a manager answers.
+    /// Starts the agent from the node's on-disk and kernel state. The session is established when a manager is reachable.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let (cancel, tracker) = (CancellationToken::new(), TaskTracker::new());
         let node_id = config.credentials.identity().node_id.clone();
@@ -107,7 +107,7 @@ impl Agent {
         let (task_store, task_ids) = open_task_store(&task_dir)?;
         let fetcher = fetcher(&config, &assignments, &session);
         let paths = PathMonitor::new(config.net.clone(), assignments.clone());
-        // Networks come before tasks, which need names and routes.
+        // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
         let reports = StatusQueue::new(task_store.clone());
         let doctor = Doctor {
@@ -136,11 +136,11 @@ impl Agent {
                 .map_err(state_error(&task_dir))?;
         let fatal = watch::Sender::new(None);
         let actors = Actors { tracker: &tracker, fatal: &fatal };
-        // Listed before anything new can begin, so that nothing new is among them.
+        // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
         actors.spawn("cleaner", orphans.remove(config.engine.clone(), networks.clone()));
         config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
-        actors.spawn("guests", config.attachments.run(cancel.child_token()));
+        actors.spawn("attachments", config.attachments.run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", paths.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
@@ -178,48 +178,48 @@ impl Agent {
         })
     }
 
-    /// Whether there is a session, and what the managers said last.
+    /// Returns a receiver for the session state and the latest information from the managers.
     pub fn session(&self) -> watch::Receiver<SessionState> {
         self.session.clone()
     }
 
-    /// Becomes `Some` with the reason when a part of the agent has died: the node must stop.
+    /// Returns a receiver that is set to the reason when an agent component fails. The node must then shut down.
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.fatal.subscribe()
     }
 
-    /// Fetches images from the cluster.
+    /// Returns the fetcher for cluster images.
     pub fn fetcher(&self) -> Fetcher {
         self.fetcher.clone()
     }
 
-    /// Examines the networks of this node.
+    /// Returns the network diagnostics handle.
     pub fn doctor(&self) -> Doctor {
         self.doctor.clone()
     }
 
-    /// The networks of this node.
+    /// Returns the node's networks.
     pub fn networks(&self) -> &Networks {
         &self.doctor.networks
     }
 
-    /// Examines the paths to other nodes.
+    /// Returns the monitor for paths to other nodes.
     pub fn paths(&self) -> PathMonitor {
         self.paths.clone()
     }
 
-    /// Ends the agent. Containers go on, and the next agent adopts them.
+    /// Stops the agent. Containers keep running and are restored by the next agent.
     pub async fn stop(&self) {
         self.cancel.cancel();
         self.tracker.wait().await;
     }
 
-    /// What this node has to do, and how far it is.
+    /// Returns a handle to the node's assigned tasks and their status.
     pub fn local_state(&self) -> LocalState {
         self.local_state.clone()
     }
 
-    /// What the managers assigned last.
+    /// Returns a receiver for the latest assignments.
     pub fn assignments(&self) -> watch::Receiver<Option<Arc<Assignments>>> {
         self.assignments.clone()
     }
@@ -238,14 +238,14 @@ fn fetcher(
     )
 }
 
-/// Makes the networks as the managers assigned them last. Returns the cache with these assignments too.
+/// Restores the networks from the cached assignments. Also returns the cache.
 async fn restore_networks(
     config: &AgentConfig,
     cancel: CancellationToken,
 ) -> Result<(Networks, AssignmentCache), AgentError> {
     let dir = config.state_dir.join("addresses");
     let routes = config.net.host_routes().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "could not list the host's routes");
+        tracing::warn!(%error, "failed to list host routes");
         Vec::new()
     });
     let local = LocalAddresses::open(&dir, &LOCAL_SUBNETS, &routes).map_err(state_error(&dir))?;
@@ -267,8 +267,8 @@ async fn restore_networks(
     Ok((networks, cache))
 }
 
-/// Removes all containers of tasks from this node, which leaves its cluster. The agent must have been stopped. Returns what
-/// failed.
+/// Removes all task containers when the node leaves its cluster. The agent must be stopped first. Returns the errors for
+/// containers that could not be removed.
 pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     let mut failures = Vec::new();
     for container in engine.list() {
@@ -281,7 +281,7 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     failures
 }
 
-/// Runs the parts of an agent. If one of them panics, the whole daemon must end.
+/// Supervisor for the agent's actors. A panic in any actor is fatal for the daemon.
 struct Actors<'a> {
     tracker: &'a TaskTracker,
     fatal: &'a watch::Sender<Option<String>>,
@@ -292,13 +292,14 @@ impl Actors<'_> {
         let (actor, fatal) = (tokio::spawn(actor), self.fatal.clone());
         self.tracker.spawn(async move {
             if let Err(error) = actor.await {
-                fatal.send_replace(Some(format!("the {name} of the agent has died: {error}")));
+                fatal.send_replace(Some(format!("agent component {name} failed: {error}")));
             }
         });
     }
 }
 
-/// Containers and sandboxes of tasks that the ledger does not know: the daemon was killed while it made or removed them.
+/// Containers and sandboxes of tasks that are not in the task store. They are left behind if the daemon is killed while
+/// creating or removing them.
 struct Orphans {
     containers: Vec<String>,
     sandboxes: Vec<String>,
@@ -321,7 +322,7 @@ impl Orphans {
             if let Err(error) = remove_container(&engine, id).await {
                 tracing::warn!(
                     container = %id, %error,
-                    "could not remove the container of an unknown task"
+                    "failed to remove orphaned task container"
                 );
             }
         }
@@ -329,14 +330,14 @@ impl Orphans {
             if let Err(error) = networks.release(id).await {
                 tracing::warn!(
                     sandbox = %id, %error,
-                    "could not remove the sandbox of an unknown task"
+                    "failed to remove orphaned task sandbox"
                 );
             }
         }
     }
 }
 
-/// Kills a container at once and removes it.
+/// Kills a container without a grace period and removes it.
 async fn remove_container(engine: &Engine, id: &str) -> Result<(), EngineError> {
     engine.stop(id, None, Some(Duration::ZERO)).await?;
     engine.remove(id, RemoveVolumes::Anonymous).await

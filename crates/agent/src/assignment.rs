@@ -1,5 +1,5 @@
-//! Everything that the managers have assigned to this node. A message replaces all of it (COMPLETE) or changes it
-//! (INCREMENTAL). Pure. Secrets are in memory only.
+//! The node's assignment set. A `COMPLETE` message replaces the set and an `INCREMENTAL` message modifies it. This
+//! module does no I/O; secrets are held only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use swarm_api::{
 };
 use zeroize::Zeroizing;
 
-/// Bytes of a secret or config. They are wiped when the last reference is dropped.
+/// Secret or config payload, zeroized when the last reference is dropped.
 pub type Data = Arc<Zeroizing<Vec<u8>>>;
 
-/// Objects by id. Copies of the map share them, so a change among thousands copies none of the others.
+/// Objects by ID. Values are shared between clones of the map, so updating one does not copy the rest.
 pub type ById<T> = BTreeMap<String, Arc<T>>;
 
-/// A message is missing: the stream must be opened again, and begins with a complete message then.
+/// Error for a gap in the assignment stream. The caller must reopen the stream, which then starts with a complete message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("assignments apply to version {applies_to}, this node has {current}")]
 pub struct MissingMessage {
@@ -27,35 +27,35 @@ pub struct MissingMessage {
     pub current: u64,
 }
 
-/// Everything assigned to this node, by id.
+/// All objects assigned to this node, by ID.
 #[derive(Debug, Clone, Default)]
 pub struct Assignments {
-    /// The session that the version belongs to.
+    /// ID of the session to which `version` refers.
     pub session: String,
     /// Version of the last message applied.
     pub version: u64,
-    /// Tasks that run here, or must start or stop here.
+    /// Tasks to run or stop on this node.
     pub tasks: ById<Task>,
-    /// Networks that those tasks need, and the ingress network.
+    /// Networks used by the tasks, and the ingress network.
     pub networks: ById<NetworkAssignment>,
-    /// Services on those networks.
+    /// Service endpoints on the assigned networks.
     pub endpoints: ById<EndpointAssignment>,
-    /// The other nodes of the cluster.
+    /// Other nodes in the cluster.
     pub peers: ById<PeerAssignment>,
-    /// Secrets that all nodes use for encrypted networks, by epoch.
+    /// Cluster-wide secrets for encrypted networks, by epoch.
     pub tunnel_secrets: BTreeMap<u64, Data>,
-    /// Secrets of those tasks.
+    /// Secrets used by the tasks.
     pub secrets: BTreeMap<String, Data>,
-    /// Configs of those tasks.
+    /// Configs used by the tasks.
     pub configs: BTreeMap<String, Data>,
-    /// Credentials to pull those tasks' images with, by service.
+    /// Registry credentials for the tasks' images, by service ID.
     pub registry_auths: ById<RegistryAuth>,
-    /// Ids of secrets and configs that are templates, which are filled in for each task.
+    /// IDs of secrets and configs that are templates, expanded per task.
     pub templates: BTreeSet<String>,
 }
 
 impl Assignments {
-    /// Applies one message. Changes nothing if a message is missing before it.
+    /// Applies a message. Fails without changes if an incremental message does not follow the current version.
     pub fn apply(&mut self, message: AssignmentsMessage) -> Result<(), MissingMessage> {
         match message.r#type() {
             Type::Complete => {
@@ -133,7 +133,7 @@ impl Assignments {
         }
     }
 
-    /// Services on one network.
+    /// Returns the service endpoints on a network.
     pub fn endpoints_on<'a>(
         &'a self,
         network_id: &'a str,
@@ -142,7 +142,7 @@ impl Assignments {
         all.filter(move |e| e.network_id == network_id)
     }
 
-    /// Networks that the given tasks are attached to.
+    /// Returns the IDs of the networks to which `tasks` are attached.
     pub fn networks_of<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a str> {
         tasks.flat_map(|t| t.networks.iter().map(|n| n.network_id.as_str())).collect()
     }

@@ -1,4 +1,4 @@
-//! The guests of this node, as its networks need to know them: in which networks they are, and what resolves names for them.
+//! Container attachments on this node, as required by the network layer: the attached networks and the DNS server.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use swarm_api::ContainerAttachment;
 use swarm_dns::supervisor::Supervisor;
 use tokio::sync::watch;
 
-/// Clones share it.
+/// Set of container attachments on this node. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct AttachmentSet {
-    /// Each with its address; `None` until it is known which containers run.
+    /// Attachments with their addresses. `None` until the running containers have been restored.
     pub(crate) entries: Arc<watch::Sender<Option<Vec<ContainerAttachment>>>>,
-    /// Networks of which the guests' resolver has the names.
+    /// Networks for which the attached containers' DNS server has records.
     pub(crate) dns_ready: Arc<watch::Sender<BTreeSet<String>>>,
     resolver: Arc<Mutex<Option<Supervisor>>>,
 }
@@ -25,17 +25,17 @@ impl AttachmentSet {
         }
     }
 
-    /// What resolves names for guests, if there ever were any.
+    /// Returns the DNS server for attached containers, if a container has ever been attached.
     pub(crate) fn resolver(&self) -> Option<Supervisor> {
         self.resolver.lock().clone()
     }
 
-    /// Whether there are guests in the network.
+    /// Returns whether any container is attached to the network.
     pub(crate) fn uses_network(&self, network_id: &str) -> bool {
         self.entries.borrow().iter().flatten().any(|attachment| attachment.network_id == network_id)
     }
 
-    /// Notes whether the guests' resolver has the names of a network.
+    /// Records whether the attached containers' DNS server has the network's records.
     pub(crate) fn set_dns_ready(&self, network_id: &str, is_ready: bool) {
         self.dns_ready.send_if_modified(|dns_ready| {
             if is_ready {

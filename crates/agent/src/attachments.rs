@@ -1,9 +1,8 @@
-//! Guests: containers that this node's users run by themselves, in attachable networks of the cluster. The managers give them
-//! their addresses.
+//! Attaches standalone containers to attachable cluster networks. The managers allocate the addresses.
 //!
-//! The managers are always told of all guests at once: when one comes or goes, with each new session, and after every call of
-//! which the outcome is not known. So an address that nobody here needs any more is free as soon as they answer. The list
-//! outlives memberships; whoever runs the containers fills it in first.
+//! The node always sends its complete attachment list: on every change, on every new session, and after every call with
+//! an unknown outcome. Unused addresses are therefore released as soon as a manager responds. The list outlives cluster
+//! memberships and must first be initialized by the owner of the containers.
 
 mod sync;
 
@@ -24,40 +23,40 @@ use crate::attachment_set::AttachmentSet;
 use crate::networks::Networks;
 use crate::session_state::{Connection, SessionState, next_connection};
 
-/// How long a container that is to start waits for an answer of the managers. An election fits into it.
+/// Timeout for a manager response when a container starts. Long enough to cover an election.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before something is asked again that passes, such as a network that has just been made.
+/// Delay before retrying after a transient error, such as a network that was only just created.
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Pause before the managers are told again, after they could not be.
+/// Delay before retrying a failed sync.
 const SYNC_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long the managers have to hear that all guests have left.
+/// Timeout for the final sync that releases all attachments.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long guests have to leave with their node.
+/// Timeout for containers to detach when the node leaves the cluster.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A guest's place in a network.
+/// Network and address allocated to an attached container.
 #[derive(Debug, Clone)]
 pub struct Allocation {
     pub network: Arc<NetworkAssignment>,
-    /// Without prefix length.
+    /// IP address without a prefix length.
     pub address: String,
 }
 
-/// Why a container cannot be a guest.
+/// Error returned when a container cannot be attached to a network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AttachmentError {
-    /// This node is in no cluster.
-    #[error("this node is in no cluster")]
+    /// The node is not a member of a cluster.
+    #[error("this node is not part of a cluster")]
     NoCluster,
-    /// There may be an answer later.
-    #[error("no manager has answered within {} s", ATTACH_TIMEOUT.as_secs())]
+    /// No manager responded. A retry may succeed.
+    #[error("no manager responded within {} s", ATTACH_TIMEOUT.as_secs())]
     Timeout,
     #[error("{reason}")]
     Rejected { code: Code, reason: String },
 }
 
 impl AttachmentError {
-    /// Whether another attempt may end otherwise.
+    /// Returns whether a retry may succeed.
     fn is_transient(&self) -> bool {
         match self {
             Self::NoCluster => false,
@@ -67,7 +66,7 @@ impl AttachmentError {
     }
 }
 
-/// The guests of this node. Clones share them.
+/// Manages this node's container attachments. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Attachments {
     shared: Arc<Shared>,
@@ -76,17 +75,17 @@ pub struct Attachments {
 #[derive(Default)]
 struct Shared {
     list: AttachmentSet,
-    /// Those that have lost their place, and why. Whoever runs the containers takes them out.
+    /// Revoked attachments with the reason for each. The owner of the containers must disconnect them.
     revoked: watch::Sender<Vec<(ContainerAttachment, String)>>,
-    /// The agent of the present membership.
+    /// Agent of the current membership.
     agent: watch::Sender<Option<AgentHandle>>,
-    /// Held while the managers are told.
+    /// Locked for the duration of a sync.
     sync_state: tokio::sync::Mutex<SyncState>,
-    /// The managers are to be told again.
+    /// Signals that another sync is required.
     changed: Notify,
 }
 
-/// What guests need of the agent.
+/// Agent state required to manage attachments.
 #[derive(Clone)]
 pub(crate) struct AgentHandle {
     pub(crate) session: watch::Receiver<SessionState>,
@@ -106,15 +105,16 @@ impl AgentHandle {
 }
 
 impl Attachments {
-    /// Says which guests an earlier daemon has left. `resolver` knows names for them, and is needed if there are any.
+    /// Restores the attachments left by the previous daemon. `resolver` is their DNS server and is required unless the
+    /// list is empty.
     pub fn restore(&self, attachments: Vec<ContainerAttachment>, resolver: Option<Supervisor>) {
         self.shared.list.set_resolver(resolver);
         self.shared.list.entries.send_replace(Some(attachments));
         self.shared.changed.notify_one();
     }
 
-    /// Gives a container a place in a network, which is up when this returns. The guest may name the network, and have no
-    /// address yet.
+    /// Attaches a container to a network, which is up when this function returns. The attachment may refer to the
+    /// network by name and may omit the address.
     pub async fn attach(
         &self,
         attachment: ContainerAttachment,
@@ -126,7 +126,7 @@ impl Attachments {
         let result = timeout(ATTACH_TIMEOUT, self.allocate(&agent, &attachment, &last_error)).await;
         let allocated = result.unwrap_or_else(|_| Err(last_error.lock().clone()));
         if allocated.is_err() {
-            // A call that was given up may have been carried out.
+            // A manager may have applied the abandoned call.
             self.shared.changed.notify_one();
         }
         let attachment = allocated?;
@@ -137,7 +137,7 @@ impl Attachments {
         outcome
     }
 
-    /// Has the managers free what a container has in this network, or in all.
+    /// Releases a container's attachment to the specified network, or to all networks if `None`.
     pub fn detach(&self, container_id: &str, network_id: Option<&str>) {
         let matches = |attachment: &ContainerAttachment| {
             attachment.container_id == container_id
@@ -154,7 +154,7 @@ impl Attachments {
         }
     }
 
-    /// Others find a container by this name from now on.
+    /// Changes the DNS name of an attached container.
     pub fn rename(&self, container_id: &str, name: &str) {
         let renamed = self.shared.list.entries.send_if_modified(|list| {
             let mut matching = list
@@ -169,36 +169,36 @@ impl Attachments {
         }
     }
 
-    /// Waits for guests that have lost their place, and gives them with the reasons.
+    /// Waits until attachments are revoked and returns each with its reason.
     pub async fn wait_revoked(&self) -> Vec<(ContainerAttachment, String)> {
         let mut revoked = self.shared.revoked.subscribe();
-        // The sender lives as long as this call.
+        // The sender outlives this call.
         let _ = revoked.wait_for(|revoked| !revoked.is_empty()).await;
         self.shared.revoked.send_replace(Vec::new())
     }
 
-    /// Takes all guests out of their networks, because the node leaves the cluster.
+    /// Detaches all containers before the node leaves the cluster.
     pub async fn detach_all(&self) {
         self.revoke_all("the node has left the cluster");
         let mut list = self.shared.list.entries.subscribe();
         let drained = list.wait_for(|list| list.as_ref().is_none_or(Vec::is_empty));
         if timeout(DETACH_TIMEOUT, drained).await.is_err() {
-            tracing::warn!("containers are still in networks of the cluster that the node leaves");
+            tracing::warn!("leaving the cluster with containers still attached to its networks");
         }
         let agent = self.shared.agent.borrow().clone();
         let connection = agent.and_then(|agent| agent.session.borrow().connection.clone());
         if let Some(connection) = connection {
-            // Without an answer, their addresses are free when the node is removed.
+            // On timeout, the addresses are released when the node is removed.
             let _ = timeout(FINAL_SYNC_TIMEOUT, self.sync_all(&connection)).await;
         }
     }
 
-    /// What the node's networks need to know of them.
+    /// Returns the attachment set used by the network layer.
     pub(crate) fn list(&self) -> AttachmentSet {
         self.shared.list.clone()
     }
 
-    /// Whether there is a membership now.
+    /// Returns whether the node is currently a cluster member.
     pub fn is_member(&self) -> bool {
         self.shared.agent.borrow().is_some()
     }
@@ -209,7 +209,7 @@ impl Attachments {
         self.shared.revoked.send_modify(|revoked| revoked.extend(attachments));
     }
 
-    /// Asks the managers for a place until there is an answer. `last` becomes what stands in the way.
+    /// Requests an allocation, retrying transient errors. Stores the most recent transient error in `last_error`.
     async fn allocate(
         &self,
         agent: &AgentHandle,
@@ -217,7 +217,7 @@ impl Attachments {
         last_error: &Mutex<AttachmentError>,
     ) -> Result<ContainerAttachment, AttachmentError> {
         let mut list = self.shared.list.entries.subscribe();
-        // The managers would free the addresses of those that are not named.
+        // Wait for the restored list, because the managers release every address that the request omits.
         let _ = list.wait_for(Option::is_some).await;
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
@@ -256,12 +256,12 @@ impl Attachments {
             let (code, reason) = (Code::from_i32(rejected.code), rejected.reason.clone());
             return Err(AttachmentError::Rejected { code, reason });
         }
-        // It was the last one of the request.
+        // The new attachment was the last entry of the request.
         let allocated =
             response.attachments.pop().filter(|last| last.container_id == attachment.container_id);
         let allocated = allocated.ok_or_else(|| AttachmentError::Rejected {
             code: Code::Internal,
-            reason: "the managers have not answered for this container".to_owned(),
+            reason: "the manager response does not include this container".to_owned(),
         })?;
         self.shared.list.entries.send_modify(|list| {
             list.get_or_insert_default().push(allocated.clone());
@@ -269,7 +269,7 @@ impl Attachments {
         Ok(allocated)
     }
 
-    /// Waits until the guest's network is up here, and its names are known.
+    /// Waits until the attachment's network is up on this node and its DNS records are loaded.
     async fn wait_for_network(
         &self,
         agent: &AgentHandle,
@@ -288,20 +288,22 @@ impl Attachments {
             .await
             .is_err()
         {
-            return Err(rejected(format!("the names of network {id} are not known here")));
+            return Err(rejected(format!(
+                "DNS records for network {id} are not available on this node"
+            )));
         }
         let network =
             agent.assignments.borrow().as_ref().and_then(|set| set.networks.get(&id).cloned());
-        let network = network.ok_or_else(|| rejected(format!("network {id} is gone")))?;
+        let network = network.ok_or_else(|| rejected(format!("network {id} no longer exists")))?;
         Ok(Allocation { network, address })
     }
 
-    /// A membership begins.
+    /// Connects to the agent of a new membership.
     pub(crate) fn set_agent(&self, agent: AgentHandle) {
         self.shared.agent.send_replace(Some(agent));
     }
 
-    /// Tells the managers of the guests until the membership ends.
+    /// Syncs the attachments with the managers until the membership is canceled.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         let Some(agent) = self.shared.agent.borrow().clone() else { return };
         let sync = async { tokio::join!(self.sync_loop(&agent), self.watch_removal(&agent)) };
@@ -311,7 +313,7 @@ impl Attachments {
 
     async fn sync_loop(&self, agent: &AgentHandle) {
         let mut list = self.shared.list.entries.subscribe();
-        // Until then, the managers would take nobody for all.
+        // Syncing before the list is restored would release every attachment.
         let _ = list.wait_for(Option::is_some).await;
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
@@ -335,19 +337,20 @@ impl Attachments {
         }
     }
 
-    /// Returns whether the managers have answered.
+    /// Sends the complete list and returns whether a manager responded.
     async fn sync_all(&self, connection: &Connection) -> bool {
         let mut sync_state = self.shared.sync_state.lock().await;
         let attachments = self.shared.list.entries.borrow().clone().unwrap_or_default();
-        let response =
-            match sync_attachments(connection, &mut sync_state, attachments.clone()).await {
-                Ok(response) => response,
-                Err(status) => {
-                    let reason = status.message();
-                    tracing::info!(reason, "could not tell the managers of this node's containers");
-                    return false;
-                }
-            };
+        let response = match sync_attachments(connection, &mut sync_state, attachments.clone())
+            .await
+        {
+            Ok(response) => response,
+            Err(status) => {
+                let reason = status.message();
+                tracing::info!(reason, "failed to sync container attachments with the managers");
+                return false;
+            }
+        };
         let revoked = response.rejected.into_iter().filter_map(|rejected| {
             let is_match = |attachment: &&ContainerAttachment| {
                 (&attachment.container_id, &attachment.network_id)
@@ -362,7 +365,7 @@ impl Attachments {
         true
     }
 
-    /// The addresses of a node that was removed from the cluster are free for others.
+    /// Revokes all attachments when the node is removed, because its addresses may then be reallocated.
     async fn watch_removal(&self, agent: &AgentHandle) {
         let mut session = agent.session.clone();
         if session.wait_for(|state| state.removed.is_some()).await.is_ok() {
@@ -371,7 +374,7 @@ impl Attachments {
     }
 }
 
-/// Whether the cause of a refusal passes by itself.
+/// Returns whether the status code indicates a transient error.
 fn is_transient(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Cancelled)
 }

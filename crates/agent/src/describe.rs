@@ -1,5 +1,5 @@
-//! Describes the node to the managers. The kernel is read each time, because a hostname may be set late, and memory and
-//! processors may be added.
+//! Builds the node description for the managers. Kernel values are read each time, because the hostname may be set late
+//! and memory and CPUs can be hot-plugged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use swarm_api::{
     feature_gate,
 };
 
-/// Nano-CPUs in one CPU.
+/// Nano-CPUs per CPU.
 const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
-/// A change of the memory counts if it is more than this fraction of it: virtual machines lend each other small amounts all the
-/// time.
+/// Memory changes are reported only if they exceed `1 / MEMORY_CHANGE_DIVISOR` of the total, because VM ballooning
+/// causes frequent small changes.
 const MEMORY_CHANGE_DIVISOR: u64 = 64;
 const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 
-/// The facts about this node.
+/// Configuration and host properties that describe this node.
 #[derive(Debug, Clone)]
 pub struct NodeInfo {
-    /// The hostname that the daemon was given; `None` for the kernel's.
+    /// Configured hostname. `None` uses the kernel's hostname.
     hostname: Option<String>,
-    /// Address for the traffic of overlay networks.
+    /// Address for overlay network traffic.
     pub data_path_addr: String,
-    /// HOST:PORT of the listener for other nodes.
+    /// Address (`host:port`) of the listener for other nodes.
     pub listen_addr: String,
-    /// Labels of the engine, for `engine.labels.X` constraints.
+    /// Engine labels, for `engine.labels.X` constraints.
     pub engine_labels: BTreeMap<String, String>,
-    /// Resources besides CPUs and memory, as the daemon's flags tell.
+    /// Generic resources from the daemon's flags.
     pub generic: Vec<GenericResource>,
-    /// HOST:PORT of the ports for clients.
+    /// Client-facing addresses as `host:port`.
     client_addrs: Vec<String>,
-    /// All ports on which the daemon answers other machines, besides that of `listen_addr`.
+    /// Externally reachable daemon ports, excluding the port of `listen_addr`.
     client_ports: Vec<u32>,
-    /// Additional names in the certificates of those ports.
+    /// Additional names in the certificates for the client ports.
     certificate_names: Vec<String>,
     memory_bytes: Arc<AtomicI64>,
 }
@@ -63,7 +63,7 @@ impl NodeInfo {
         }
     }
 
-    /// The same node, which clients reach at these HOST:PORT, and which serves other machines on these ports.
+    /// Sets the client-facing addresses (`host:port`) and the externally reachable ports.
     pub fn with_client_endpoints(self, client_addrs: Vec<String>, client_ports: Vec<u32>) -> Self {
         Self { client_addrs, client_ports, ..self }
     }
@@ -105,9 +105,9 @@ impl NodeInfo {
             }),
             data_path_addr: self.data_path_addr.clone(),
             listen_addr: self.listen_addr.clone(),
-            // The session adds the certificate, which changes while the node runs.
+            // Set by the session, because the certificate changes at runtime.
             tls: None,
-            // The executor adds what it knows of networks.
+            // The network fields are set by the executor.
             data_path_mtu: 0,
             tunnel_keys: Vec::new(),
             host_routes: Vec::new(),
@@ -120,7 +120,7 @@ impl NodeInfo {
         }
     }
 
-    /// The values of placeholders in the spec of `task` on this node.
+    /// Returns the template context for expanding the spec of `task` on this node.
     pub fn context(&self, task: &Task, node_id: &str) -> Context {
         let service = task.service_annotations.clone().unwrap_or_default();
         let platform = platform();
@@ -142,7 +142,7 @@ impl NodeInfo {
     }
 }
 
-/// The drivers that there are, by Docker's names.
+/// Returns the available drivers under their Docker names.
 fn plugins() -> Vec<Plugin> {
     let networks = Driver::ALL.map(Driver::name).into_iter().chain(["host", "none"]);
     let all = networks.map(|name| ("Network", name));
@@ -157,18 +157,18 @@ fn platform() -> Platform {
     }
 }
 
-/// The kernel's hostname.
+/// Returns the kernel's hostname.
 pub fn kernel_hostname() -> String {
     std::fs::read_to_string(HOSTNAME_PATH).unwrap_or_default().trim_end().to_owned()
 }
 
-/// The number of CPUs that the daemon may use; 0 if it is unknown.
+/// Returns the number of CPUs available to the daemon, or 0 if unknown.
 fn cpus() -> i64 {
     let cpus = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     i64::try_from(cpus).unwrap_or(i64::MAX)
 }
 
-/// The amount to tell: `known`, or `now` if it differs much.
+/// Returns `current` if it differs significantly from `previous`, otherwise `previous`.
 fn apply_hysteresis(previous: i64, current: i64) -> i64 {
     if current.abs_diff(previous) > previous.unsigned_abs() / MEMORY_CHANGE_DIVISOR {
         current
@@ -177,7 +177,7 @@ fn apply_hysteresis(previous: i64, current: i64) -> i64 {
     }
 }
 
-/// `MemTotal` of /proc/meminfo (proc_meminfo(5)), in bytes.
+/// Parses `MemTotal` from `/proc/meminfo` (proc_meminfo(5)), in bytes.
 fn total_memory(meminfo: &str) -> Option<i64> {
     let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
     let kibibytes: i64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

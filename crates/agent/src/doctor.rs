@@ -1,10 +1,10 @@
-//! Examines the networks, here and on every other node. Each finding says what is wrong, how, and what to do.
+//! Network diagnostics for this node and its peers. Each finding has a subject, a problem description and a remedy.
 //!
-//! If something is wrong it is examined twice, because much is wrong for a moment only while tasks come and go.
+//! Failed checks are run a second time, because many problems are transient while tasks start and stop.
 //!
-//! - `containers`: names, virtual addresses and tasks, as seen from containers.
-//! - `ports`: published ports, as seen from the hosts.
-//! - `paths`: packets between the nodes. [`path_monitor`] sends them.
+//! - `containers`: DNS names, virtual IPs and task addresses, checked from inside containers.
+//! - `ports`: published ports, checked from the hosts.
+//! - `paths`: connectivity between nodes, probed by [`path_monitor`].
 
 mod containers;
 pub mod path_monitor;
@@ -35,16 +35,16 @@ use crate::networks::Networks;
 use crate::session_state::SessionState;
 use crate::tasks::report::{ReportProblems, StatusQueue};
 
-/// Pause before the second examination. A change reaches every node within this time.
+/// Delay before failed checks are repeated. Long enough for a change to reach every node.
 const RECHECK_DELAY: Duration = Duration::from_millis(700);
-/// Longest wait for another node's answer. A node where something is wrong examines itself twice, which takes up to five seconds.
+/// Timeout for a peer's response. An unhealthy node runs its checks twice, which takes up to five seconds.
 const NODE_TIMEOUT: Duration = Duration::from_secs(12);
-/// A node whose statuses do not arrive for longer than this has a problem. A change of the leader takes less.
+/// Duration after which failing status reports are flagged. Longer than a leader election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Largest difference between clocks that is not a finding. With more, logs and certificates are hard to follow.
+/// Maximum tolerated clock skew. Larger values complicate log correlation and certificate validation.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// Examines this node and the others. Clones share everything.
+/// Runs diagnostics on this node and its peers. Clones share the same state.
 #[derive(Clone)]
 pub struct Doctor {
     pub(crate) credentials: Credentials,
@@ -57,11 +57,11 @@ pub struct Doctor {
     pub(crate) reports: StatusQueue,
 }
 
-/// What an examination has found.
+/// Results of a diagnostic run.
 #[derive(Debug, Default)]
 struct Findings {
     problems: Vec<Finding>,
-    /// How many things of each kind were examined.
+    /// Number of checks performed, by kind.
     check_counts: BTreeMap<String, u64>,
 }
 
@@ -96,7 +96,7 @@ fn finding(
 }
 
 impl Doctor {
-    /// Examines this node, and has the others examine themselves.
+    /// Runs diagnostics on this node and requests diagnostics from all peers.
     pub async fn diagnose_cluster(&self) -> DiagnoseResponse {
         let mut response = self.collect_diagnoses().await;
         if !response.findings.is_empty() {
@@ -106,10 +106,12 @@ impl Doctor {
         if self.session.borrow().connection.is_none() {
             response.findings.push(finding(
                 "managers",
-                "none of them answers this node",
-                "see that more than half of them run and can be reached on their ports",
+                "no manager is reachable from this node",
+                "check that a majority of the managers are running and that their ports are \
+                 reachable",
             ));
-            let reason = "whether what the nodes know is still true: no manager answers";
+            let reason =
+                "whether the state cached on the nodes is current: no manager is reachable";
             response.skipped_checks.push(reason.into());
         }
         response
@@ -130,7 +132,7 @@ impl Doctor {
                 }
                 Err(problem) => {
                     response.findings.push(problem);
-                    response.skipped_checks.push(format!("anything on node {}", peer.hostname));
+                    response.skipped_checks.push(format!("all checks on node {}", peer.hostname));
                 }
             }
         }
@@ -138,7 +140,7 @@ impl Doctor {
         response
     }
 
-    /// Examines this node alone.
+    /// Runs diagnostics on this node only.
     pub async fn diagnose(&self) -> NodeDiagnosis {
         let mut findings = self.run_checks().await;
         if !findings.problems.is_empty() {
@@ -165,7 +167,7 @@ impl Doctor {
         let set = self.current_assignments();
         let mut findings = Findings::default();
         for (name, problem) in self.networks.inspect(&set).await {
-            findings.add(name, problem, "see the log of swarmd on this node");
+            findings.add(name, problem, "check the swarmd log on this node");
         }
         for conflict in self.networks.conflicts(&set).await {
             findings.add(conflict.subject(), conflict.to_string(), conflict.remedy());
@@ -187,15 +189,16 @@ impl Doctor {
         findings
     }
 
-    /// Returns what another node finds, and the difference between its clock and this one's.
+    /// Requests a peer's diagnosis and returns it with the clock skew between the two nodes.
     async fn diagnose_peer(
         &self,
         peer: &PeerAssignment,
     ) -> Result<(NodeDiagnosis, Duration), Finding> {
         let (name, addr) = (format!("node {}", peer.hostname), &peer.listen_addr);
-        let remedy = format!("see that swarmd runs there and that TCP {addr} can be reached");
+        let remedy =
+            format!("check that swarmd is running on that node and that TCP {addr} is reachable");
         if !peer.ready {
-            return Err(finding(name, "the managers do not hear it", remedy));
+            return Err(finding(name, "the managers report the node as down", remedy));
         }
         let failed = |reason: String| finding(name.clone(), reason, remedy.clone());
         let channel = self.credentials.peer_channel(addr, &peer.id);
@@ -203,10 +206,10 @@ impl Doctor {
         let sent = SystemTime::now();
         let response = timeout(NODE_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
         let response =
-            response.map_err(|_| failed(format!("no answer within {NODE_TIMEOUT:?}")))?;
+            response.map_err(|_| failed(format!("no response within {NODE_TIMEOUT:?}")))?;
         let diagnosis =
             response.map_err(|status| failed(status.message().to_owned()))?.into_inner();
-        // The TLS connection identifies the peer. Its response could name any node.
+        // Use the identity verified by TLS, because the response could claim to be from any node.
         let (node_id, hostname) = (peer.id.clone(), peer.hostname.clone());
         let diagnosis = NodeDiagnosis { node_id, hostname, ..diagnosis };
         let clock = diagnosis.clock.and_then(|clock| clock.try_into().ok()).unwrap_or(sent);
@@ -222,14 +225,15 @@ fn check_disk_pressure(disk: &DiskPressure) -> Option<Finding> {
     let impact = match disk.level() {
         Level::None => return None,
         Level::Warning => "",
-        Level::Critical => "; no images and no logs of containers are taken in any more",
-        Level::Full => "; nothing new is taken in any more",
+        Level::Critical => "; new images and container logs are no longer stored",
+        Level::Full => "; no new data is stored",
     };
-    let remedy = "make room there: 'swarmctl image rm', or what others have written to this disk";
+    let remedy =
+        "free disk space on that node: run 'swarmctl image rm' or delete other files on this disk";
     Some(finding("disk", format!("{}{impact}", disk.available), remedy))
 }
 
-/// Problems with the statuses that this node sends to the managers.
+/// Returns findings for task status updates that the managers did not accept.
 fn check_status_reports(
     problems: &ReportProblems,
     set: &Assignments,
@@ -241,20 +245,22 @@ fn check_status_reports(
     {
         let elapsed_secs = now.duration_since(*since).as_secs();
         findings.push(finding(
-            "states of tasks",
-            format!("the managers have taken none from this node for {elapsed_secs} s: {reason}"),
-            "see the log of swarmd on this node",
+            "task status updates",
+            format!(
+                "the managers have accepted no update from this node for {elapsed_secs} s: {reason}"
+            ),
+            "check the swarmd log on this node",
         ));
     }
     let rejected = problems.rejected.iter().filter(|(id, _)| set.tasks.contains_key(*id));
     findings.extend(rejected.map(|(id, reason)| {
-        let problem = format!("the managers refused its newest state: {reason}");
-        finding(format!("task {id}"), problem, "remove its service, or deploy it anew")
+        let problem = format!("the managers rejected the latest status: {reason}");
+        finding(format!("task {id}"), problem, "remove or redeploy the service")
     }));
     findings
 }
 
-/// The distance of `clock` from the time between `from` and `to`.
+/// Returns how far `clock` is outside the interval from `from` to `to`.
 fn clock_skew(clock: SystemTime, from: SystemTime, to: SystemTime) -> Duration {
     let late = clock.duration_since(to).unwrap_or_default();
     late.max(from.duration_since(clock).unwrap_or_default())
@@ -262,12 +268,12 @@ fn clock_skew(clock: SystemTime, from: SystemTime, to: SystemTime) -> Duration {
 
 fn check_clock_skew(peer: &PeerAssignment, skew: Duration) -> Option<Finding> {
     let subject = format!("clock of node {}", peer.hostname);
-    let problem = format!("{:.1} s from this node's", skew.as_secs_f64());
+    let problem = format!("differs from this node's clock by {:.1} s", skew.as_secs_f64());
     (skew > MAX_CLOCK_SKEW)
-        .then(|| finding(subject, problem, "have both set theirs by the same time server"))
+        .then(|| finding(subject, problem, "synchronize both nodes with the same time server"))
 }
 
-/// Finds networks of which two nodes know different endpoints.
+/// Returns a finding for each network with different endpoints on the two nodes.
 fn compare_endpoints(
     set: &Assignments,
     local: &NodeDiagnosis,
@@ -284,14 +290,20 @@ fn compare_endpoints(
         format!("network {name}")
     };
     let to_finding = |id: &String| {
-        let problem =
-            format!("{} and {} do not know the same of it", local.hostname, other.hostname);
-        finding(subject(id), problem, "see which of them reaches no manager: swarmctl node ls")
+        let problem = format!(
+            "{} and {} have different endpoints for this network",
+            local.hostname, other.hostname
+        );
+        finding(
+            subject(id),
+            problem,
+            "check which node has no manager connection: swarmctl node ls",
+        )
     };
     local.network_digests.keys().filter(differs).map(to_finding).collect()
 }
 
-/// A digest of the endpoints on a network, as this node knows them.
+/// Computes a digest of this node's view of a network's endpoints.
 fn endpoints_digest(set: &Assignments, network_id: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     for endpoint in set.endpoints_on(network_id) {
@@ -314,7 +326,7 @@ mod tests {
         assert!(check_clock_skew(&peer, Duration::from_secs(1)).is_none());
         assert_eq!(
             check_clock_skew(&peer, Duration::from_secs(5)).unwrap().problem,
-            "5.0 s from this node's"
+            "differs from this node's clock by 5.0 s"
         );
     }
 
@@ -330,7 +342,7 @@ mod tests {
             "120 MB left on /x"
         );
         let critical = check_disk_pressure(&disk(Level::Critical)).unwrap().problem;
-        assert!(critical.starts_with("120 MB left on /x; no images"), "{critical}");
+        assert!(critical.starts_with("120 MB left on /x; new images"), "{critical}");
     }
 
     #[test]
@@ -340,10 +352,16 @@ mod tests {
             ReportProblems { failing: Some((start, "no".into())), ..Default::default() };
         assert!(check_status_reports(&problems, &set, start + REPORT_TIMEOUT).is_empty());
         let findings = check_status_reports(&problems, &set, start + Duration::from_secs(40));
-        assert_eq!(findings[0].problem, "the managers have taken none from this node for 40 s: no");
+        assert_eq!(
+            findings[0].problem,
+            "the managers have accepted no update from this node for 40 s: no"
+        );
         problems = ReportProblems::default();
         problems.rejected.insert("t1".into(), "too large".into());
-        assert!(check_status_reports(&problems, &set, start).is_empty(), "the task is gone");
+        assert!(
+            check_status_reports(&problems, &set, start).is_empty(),
+            "removed task should be ignored"
+        );
         set.tasks.insert("t1".into(), Arc::default());
         assert_eq!(check_status_reports(&problems, &set, start)[0].subject, "task t1");
     }
@@ -361,7 +379,7 @@ mod tests {
         assert_eq!(findings.len(), 1);
         assert_eq!(
             (findings[0].subject.as_str(), findings[0].problem.as_str()),
-            ("network n2", "a and b do not know the same of it")
+            ("network n2", "a and b have different endpoints for this network")
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Images on their way to and from this node, and the requests about them that come from its own users.
+//! Image distribution between nodes and the image service for local clients.
 
 mod credentials;
 pub mod fetch;

@@ -1,14 +1,14 @@
-//! The agent's half of a node: it runs the tasks that the managers assign, and goes on when no manager answers. It decides
-//! nothing about the cluster: restarts, placement and addresses are the managers'.
+//! The node agent. Runs the tasks assigned by the managers and keeps them running while no manager is reachable.
+//! Restarts, placement and address allocation are decided by the managers.
 //!
-//! - [`session`](mod@session): the connection to the managers; [`assignment`]: what they have assigned.
-//! - [`tasks`]: an actor for each task, which drives its container step by step and reports its state.
-//! - [`networks`]: the node's networks and names, made equal to the assignments.
-//! - [`guests`]: containers of the node's users that are in networks of the cluster.
-//! - [`images`]: images from other nodes and from registries.
-//! - [`doctor`]: whether what the networks promise is so.
-//! - [`usage`]: what the node and its tasks use.
-//! - `logs`, `peer_service`, `volume_service`: what managers, other nodes and the node's own users ask for.
+//! - [`session`](mod@session): the connection to the managers; [`assignment`]: the current assignments.
+//! - [`tasks`]: one actor per task, which drives its container and reports its status.
+//! - [`networks`]: reconciles the node's networks and DNS records with the assignments.
+//! - [`attachments`]: standalone containers attached to cluster networks.
+//! - [`images`]: image transfer from other nodes and registries.
+//! - [`doctor`]: network diagnostics.
+//! - [`usage`]: resource usage of the node and its tasks.
+//! - `logs`, `peer_service`, `volume_service`: requests from managers, other nodes and local users.
 #![forbid(unsafe_code)]
 
 mod agent;

@@ -1,4 +1,4 @@
-//! What this node has to do, as it knows by itself: for whoever asks here and not at the managers.
+//! This node's view of its assigned tasks and networks, for requests served without contacting a manager.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::sync::{broadcast, watch};
 use crate::assignment::Assignments;
 use crate::tasks::report::{StatusChange, StatusQueue};
 
-/// The tasks of this node and their networks. Clones share them.
+/// Tasks assigned to this node and their networks. Clones share the same state.
 #[derive(Clone)]
 pub struct LocalState {
     pub(crate) reports: StatusQueue,
@@ -16,17 +16,17 @@ pub struct LocalState {
 }
 
 impl LocalState {
-    /// The tasks, each with its newest status.
+    /// Returns the tasks with their latest status.
     pub fn tasks(&self) -> Vec<Arc<Task>> {
         self.reports.tasks()
     }
 
-    /// Changes of their states from now on.
+    /// Subscribes to task status changes.
     pub fn changes(&self) -> broadcast::Receiver<StatusChange> {
         self.reports.changes()
     }
 
-    /// The networks that they are in; none until a manager has told them to this daemon.
+    /// Returns the tasks' networks. Empty until the daemon has received assignments from a manager.
     pub fn networks(&self) -> Vec<Network> {
         let assignments = self.assignments.borrow().clone();
         let assigned = assignments.iter().flat_map(|assigned| assigned.networks.values());

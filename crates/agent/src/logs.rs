@@ -1,5 +1,5 @@
-//! Publishes container logs to the managers: keeps a stream of subscriptions open, and answers each subscription with the lines
-//! of its tasks on this node.
+//! Publishes container logs to the managers. Listens for log subscriptions and responds to each with the log lines of
+//! the matching local tasks.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -25,20 +25,22 @@ use tonic::transport::Channel;
 
 use crate::session_state::{SessionState, next_connection};
 
-/// Label with the id of a container's task.
+/// Container label that holds the service ID.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
-/// Lines in one message. A line, or part of one, has at most 16 KiB, so a message stays below 1 MiB, and gRPC allows 4.
+/// Maximum number of lines per message. A line or partial line is at most 16 KiB, so a message is smaller than 1 MiB,
+/// well within the 4 MiB gRPC limit.
 const MAX_BATCH_LINES: usize = 60;
-/// Messages that wait for a slow manager. When there are more, readers of logs pause, and containers do not.
+/// Number of messages buffered for a slow manager. A full queue blocks the log readers but not the containers.
 const QUEUE_SIZE: usize = 16;
-/// Pause after the stream of subscriptions has ended while the session goes on.
+/// Delay before reopening a subscription stream that closed during a session.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Between two looks whether a task that is followed has its container by now.
+/// Polling interval while waiting for the container of a followed task.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long that is waited for: its image may have to be fetched. After that, or if it was removed, readers are told.
+/// Timeout for a followed task's container to be created, which may require an image pull. Subscribers receive a read
+/// error after the timeout or if the container was removed.
 const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Publishes logs of node `node_id` until cancelled, over whatever session there is.
+/// Publishes the logs of node `node_id` over the current session until canceled.
 pub async fn run(
     engine: Engine,
     node_id: String,
@@ -62,7 +64,7 @@ pub async fn run(
             result = listening => result,
         };
         if let Err(status) = result {
-            tracing::debug!(reason = %status.message(), "log subscriptions ended");
+            tracing::debug!(reason = %status.message(), "log subscription stream closed");
         }
         if cancel.run_until_cancelled(sleep(RETRY_DELAY)).await.is_none() {
             return;
@@ -76,7 +78,7 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
     let mut stream = client.listen_subscriptions(request).await?.into_inner();
     let mut active: HashMap<String, CancellationToken> = HashMap::new();
     let tracker = TaskTracker::new();
-    // Dropping the guard ends every publication when this function returns.
+    // The guard cancels all publishers when this function returns.
     let parent = CancellationToken::new();
     let _guard = parent.clone().drop_guard();
     while let Some(message) = stream.message().await? {
@@ -94,7 +96,7 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
             let publishing = publish(engine, node_id, client, message);
             let result = token.run_until_cancelled(publishing).await;
             if let Some(Err(status)) = result {
-                tracing::debug!(reason = %status.message(), "could not publish logs");
+                tracing::debug!(reason = %status.message(), "failed to publish logs");
             }
             token.cancel();
         });
@@ -102,7 +104,7 @@ async fn listen(engine: &Engine, node_id: &str, channel: Channel) -> Result<(), 
     Ok(())
 }
 
-/// Answers one subscription: sends the lines of all its tasks, then `done`.
+/// Serves a subscription by sending the log lines of all its tasks, followed by `done`.
 async fn publish(
     engine: Engine,
     node_id: String,
@@ -136,7 +138,7 @@ async fn publish(
             done: true,
             ..Default::default()
         };
-        // A closed channel means that the manager has ended the call.
+        // The channel is closed if the manager has terminated the call.
         let _ = sender.send(done).await;
     };
     let call = client.publish_logs(ReceiverStream::new(receiver));
@@ -152,7 +154,7 @@ fn find_container(task_id: &str, containers: &[ContainerState]) -> Option<Contai
     containers.iter().find(has_label).cloned()
 }
 
-/// Waits for the container of a task that is about to run, as long as somebody reads.
+/// Waits for a starting task's container. Returns `None` if the subscriber disconnects.
 async fn wait_for_container(
     engine: &Engine,
     task_id: &str,

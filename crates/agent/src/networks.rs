@@ -1,6 +1,6 @@
-//! Makes the node's networks equal to the assignments. One actor applies tables, names and published ports when assignments
-//! change, and another one repairs every few seconds what somebody else has changed in the kernel. Tasks get their network
-//! namespaces (sandboxes) here.
+//! Reconciles the node's networks with its assignments. One loop applies network tables, DNS records and published ports
+//! when the assignments change. A second loop periodically repairs external changes to the kernel state. This module
+//! also creates the tasks' network namespaces (sandboxes).
 
 pub(crate) mod assignment_cache;
 mod attachments;
@@ -42,19 +42,19 @@ use crate::networks::drain::Applied;
 use crate::networks::refcount::NetworkRefs;
 use crate::networks::repair::log::Repairs;
 
-/// Time between two comparisons of the kernel's state with what was applied.
+/// Interval between comparisons of the kernel state with the applied configuration.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What was made of the assignments last, so that only what differs is applied again.
+/// Most recently applied state, used to apply only the differences.
 #[derive(Default)]
 struct LastApplied {
     dns_records: HashMap<String, dns::zone::NetworkRecords>,
     tables: HashMap<String, NetworkTable>,
-    /// Networks of which the guests' resolver has the names.
+    /// Networks with records in the attached containers' DNS server.
     attachment_zones: BTreeSet<String>,
 }
 
-/// The networks of this node. Clones share them.
+/// Manages this node's networks. Clones share the same state.
 #[derive(Clone)]
 pub struct Networks {
     shared: Arc<Shared>,
@@ -66,48 +66,49 @@ struct Shared {
     resolver: Supervisor,
     refs: NetworkRefs,
     applied: watch::Sender<Applied>,
-    /// Public keys of this node for encrypted networks.
+    /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
-    /// Macvlan networks, which the data plane does not list.
+    /// Macvlan networks, which the data plane does not track.
     macvlans: Mutex<BTreeMap<String, MacvlanNetwork>>,
     internal: Mutex<BTreeSet<String>>,
     ingress: Mutex<Option<String>>,
     local: LocalAddresses,
     attachments: AttachmentSet,
     repairs: Repairs,
-    /// Asks for the assignments to be applied again.
+    /// Signals that the assignments must be applied again.
     reapply: Notify,
     cancel: CancellationToken,
-    /// The host's resolver settings, for names that the cluster does not know.
+    /// Host resolver configuration, used for names outside the cluster.
     host_names: HostResolvConf,
-    /// The settings of the host with which the tasks' resolvers work now.
+    /// Host resolver configuration currently applied to the tasks' resolvers.
     applied_host_names: Mutex<ResolvConf>,
-    /// By task, how its resolver works.
+    /// DNS settings by task ID.
     dns_settings: Mutex<HashMap<String, DnsSettings>>,
 }
 
-/// What a task needs in its network namespace.
+/// Configuration of a task's network namespace.
 #[derive(Debug, Clone, Default)]
 pub struct SandboxSpec {
-    /// Ids of the networks, with the task's address in each.
+    /// Network IDs with the task's address in each network.
     pub attachments: Vec<(String, Ipv4Addr)>,
-    /// Whether the sandbox belongs to a user namespace of the container's own.
+    /// Whether the sandbox belongs to the container's private user namespace.
     pub private: bool,
-    /// Whether the task also needs an address in the node's local network, because no other network leads out.
+    /// Whether the task also needs an address on the default bridge, because none of its networks provides external
+    /// connectivity.
     pub needs_local: bool,
-    /// Ports of the host that lead to the task.
+    /// Host ports forwarded to the task.
     pub ports: Vec<HostPort>,
-    /// Ports on which the task learns its clients' addresses by the PROXY protocol: its own port, and the published one.
+    /// Ports that use the PROXY protocol, as pairs of target port and published address.
     pub proxied: Vec<(u16, SocketAddrV4)>,
-    /// The stack that the task belongs to; empty if it belongs to none.
+    /// Name of the task's stack, or empty if the task is not part of a stack.
     pub stack: String,
     pub dns: DnsConfig,
-    /// Whether an earlier daemon has made the sandbox. Then nothing needs to be heard from the managers first.
+    /// Whether the sandbox was created by a previous daemon, in which case it is restored without waiting for the managers.
     pub resumed: bool,
 }
 
-/// What the networks of a node are made of.
+/// Configuration for [`Networks`].
 pub(crate) struct NetworksConfig {
     pub net: NodeNet,
     pub node_id: String,
@@ -118,16 +119,16 @@ pub(crate) struct NetworksConfig {
     pub cancel: CancellationToken,
 }
 
-/// Why a sandbox cannot be had.
+/// Error returned when a sandbox cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworksError {
     #[error("network {network}: {reason}")]
     NotReady { network: String, reason: String },
     #[error(transparent)]
     Net(#[from] NetError),
-    #[error("names of the task: {0}")]
+    #[error("failed to configure DNS for the task: {0}")]
     Dns(#[source] std::io::Error),
-    #[error("no address is free in the node's local network {0}")]
+    #[error("no available address in the node's local network {0}")]
     AddressesExhausted(Ipv4Net),
 }
 
@@ -158,32 +159,32 @@ impl Networks {
         Self { shared: Arc::new(shared) }
     }
 
-    /// The host's resolver settings.
+    /// Returns the host resolver configuration.
     pub fn host_names(&self) -> &HostResolvConf {
         &self.shared.host_names
     }
 
-    /// How many questions for names the tasks have asked; `None` if the resolver does not answer.
+    /// Returns the number of DNS queries from tasks, or `None` if the DNS server does not respond.
     pub async fn dns_query_count(&self) -> Option<u64> {
         self.shared.resolver.query_count().await.ok()
     }
 
-    /// The assignments that the kernel and the resolvers are equal to now.
+    /// Subscribes to the version of the assignments applied to the kernel and the resolvers.
     pub fn applied(&self) -> watch::Receiver<Applied> {
         self.shared.applied.subscribe()
     }
 
-    /// Public keys of this node for encrypted networks.
+    /// Subscribes to this node's public keys for encrypted networks.
     pub fn tunnel_keys(&self) -> watch::Receiver<Vec<TunnelKey>> {
         self.shared.tunnel_keys.subscribe()
     }
 
-    /// Applies the assignments that were cached, until the managers send new ones.
+    /// Applies cached assignments, which remain in effect until the managers send new ones.
     pub async fn restore(&self, cached: &Assignments) {
         self.apply(cached, &mut LastApplied::default()).await;
     }
 
-    /// Applies assignments as they change, and repairs what was applied, until cancelled. The networks in the kernel stay.
+    /// Applies assignment changes and repairs the kernel state until canceled. The networks are left in place on exit.
     pub async fn run(
         self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -210,7 +211,8 @@ impl Networks {
                 write_cache(&cache, &set).await;
                 self.remove_stale(&set, &mut last).await;
                 self.apply(&set, &mut last).await;
-                // Reported even if something failed: it is tried again soon, and tasks that stop would wait for it.
+                // Report the version even after a failure. The update is retried soon, and stopping tasks would
+                // otherwise be delayed.
                 let applied = Applied { session_id: set.session.clone(), version: set.version };
                 self.shared.applied.send_if_modified(|current| {
                     std::mem::replace(current, applied.clone()) != applied
@@ -225,7 +227,7 @@ impl Networks {
         }
     }
 
-    /// Applies what differs from what was applied last.
+    /// Applies the differences from the previously applied state.
     async fn apply(&self, set: &Assignments, last: &mut LastApplied) {
         self.apply_tunnel_keys(set).await;
         *self.shared.internal.lock() = set
@@ -249,21 +251,21 @@ impl Networks {
                     }
                 }
             };
-            // Names come after the routes to what they mean. If that fails, the next repair tries it again.
+            // Update DNS records after the routes to their addresses. The next repair retries on failure.
             if let Err(error) = self.apply_dns_records(set, network, last).await {
                 tracing::warn!(
                     network = %network.id, %error,
-                    "could not update the names of a network"
+                    "failed to update DNS records of network"
                 );
             }
             self.shared.refs.publish(&network.id, outcome);
         }
         if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(set)).await {
-            tracing::warn!(%error, "could not apply the published ports");
+            tracing::warn!(%error, "failed to apply published ports");
         }
     }
 
-    /// Removes networks that are not assigned any more. They go before new ones come, which may have the same VNI.
+    /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
     async fn remove_stale(&self, set: &Assignments, last: &mut LastApplied) {
         let mut existing = self.shared.net.list().await;
         existing.extend(self.shared.resolver.networks().await);
@@ -280,15 +282,15 @@ impl Networks {
             self.remove_attachment_zone(&id, last).await;
             self.shared.macvlans.lock().remove(&id);
             if let Err(error) = self.shared.resolver.remove_zone(&id).await {
-                tracing::warn!(network = %id, %error, "could not remove the names of a network");
+                tracing::warn!(network = %id, %error, "failed to remove DNS records of network");
             }
             if let Err(error) = self.shared.net.remove(&id).await {
-                tracing::warn!(network = %id, %error, "could not remove a network");
+                tracing::warn!(network = %id, %error, "failed to remove network");
             }
         }
     }
 
-    /// A macvlan network has nothing in the kernel before a task joins it.
+    /// Records a macvlan network. It has no kernel state until a task is attached.
     fn record_macvlan(&self, network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, String> {
         let macvlan = plan::macvlan(network).map_err(|error| error.to_string())?;
         self.shared.macvlans.lock().insert(network.id.clone(), macvlan);
@@ -308,24 +310,26 @@ impl Networks {
                 last.tables.insert(id, table);
                 Ok(subnets)
             }
-            // The managers send it with the first assignments. Tasks that wait for the network say so.
+            // The secret arrives with the first assignments. Tasks waiting for the network report this error.
             Err(error @ NetError::SecretUnavailable(_)) => Err(error.to_string()),
             Err(error) => {
-                tracing::warn!(network = %id, name = %name, %error, "could not apply a network");
+                tracing::warn!(network = %id, name = %name, %error,
+                    "failed to apply network configuration");
                 Err(error.to_string())
             }
         }
     }
 
-    /// The network namespace of a task: made, found again after a restart, or brought into other networks. Without attachments
-    /// that lead out, it gets an address of the node's local network, as plain containers do.
+    /// Creates a task's network namespace, restores it after a restart, or updates its attachments. If no attachment
+    /// provides external connectivity, the task also receives an address on the default bridge, like a standalone
+    /// container.
     pub async fn sandbox(
         &self,
         task_id: &str,
         spec: SandboxSpec,
     ) -> Result<Sandbox, NetworksError> {
         let ids: BTreeSet<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
-        // The networks that it leaves stay in use until it has left them.
+        // Networks being detached remain referenced until the detach completes.
         self.shared.refs.acquire(task_id, &ids);
         let needs_local = if spec.resumed {
             self.shared.local.contains(task_id)
@@ -348,7 +352,7 @@ impl Networks {
         } else {
             net.create_sandbox(task_id, attachments, spec.ports).await?
         };
-        // After a restart the sandbox is in them already, and the managers may not have described them yet.
+        // A restored sandbox is already attached, and the managers may not have sent these networks yet.
         if !spec.resumed {
             self.attach_macvlans(task_id, &macvlans).await?;
         }
@@ -377,7 +381,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Makes ports of the host lead to a task whose sandbox exists. Until the task starts, another one may have the ports.
+    /// Forwards host ports to a task's existing sandbox. Another task may hold the ports until this task starts.
     pub async fn publish_ports(
         &self,
         task_id: &str,
@@ -386,7 +390,7 @@ impl Networks {
         Ok(self.shared.net.publish_ports(task_id, ports).await?)
     }
 
-    /// The task's address in the node's local network, if it has one.
+    /// Returns the task's address on the default bridge, if any.
     pub async fn local_address(&self, task_id: &str) -> Option<IpAddr> {
         let (local, id) = (self.shared.local.clone(), task_id.to_owned());
         let lookup = move || local.contains(&id).then(|| local.assign(&id)).flatten();
@@ -423,20 +427,20 @@ impl Networks {
         Ok(attachment(LOCAL_NETWORK, address))
     }
 
-    /// Removes a task's network namespace. Does nothing if there is none.
+    /// Removes a task's network namespace if it exists.
     pub async fn release(&self, task_id: &str) -> Result<(), NetworksError> {
         self.shared.dns_settings.lock().remove(task_id);
         self.shared.resolver.remove_task(task_id).await.map_err(NetworksError::Dns)?;
         self.shared.net.delete_sandbox(task_id).await?;
         let (local, id) = (self.shared.local.clone(), task_id.to_owned());
-        // The task cannot panic, and would only lose a local address.
+        // The closure cannot panic, and a failure would only leak a local address.
         let _ = tokio::task::spawn_blocking(move || local.release(&id)).await;
         self.shared.refs.release(task_id);
         self.shared.reapply.notify_one();
         Ok(())
     }
 
-    /// Ids of the tasks' sandboxes that the kernel holds now.
+    /// Returns the IDs of the task sandboxes that currently exist in the kernel.
     pub async fn sandboxes(&self) -> Vec<String> {
         let mut ids = self.shared.net.sandboxes().await;
         ids.retain(|id| !id.starts_with(NODE_PREFIX));
@@ -447,7 +451,7 @@ impl Networks {
 async fn write_cache(cache: &Arc<Mutex<AssignmentCache>>, set: &Arc<Assignments>) {
     let (cache, set) = (cache.clone(), set.clone());
     let write = move || cache.lock().write(&set);
-    // The write does not panic, and logs errors of the disk.
+    // `write` does not panic and logs its own I/O errors.
     let _ = tokio::task::spawn_blocking(write).await;
 }
 

@@ -1,6 +1,7 @@
-//! What other nodes may ask of this one over mTLS: whether it has an image, content by digest, and how its networks are.
+//! gRPC service for other nodes, served over mTLS: image lookup, blob transfer and network diagnostics.
 //!
-//! Only the peers in the assignments are answered, so a removed node is refused. The receiver checks content against its digest.
+//! Only peers listed in the assignments are authorized, so removed nodes are denied. The receiver verifies each blob
+//! against its digest.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::images::source::ImageSource;
 
-/// Serves [`Peer`].
+/// Implementation of the [`Peer`] gRPC service.
 pub struct PeerService {
     images: ImageSource,
     local_id: String,
@@ -33,24 +34,25 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// Node `own_id` is this one. It may ask too, when its manager does.
+    /// Creates the service. `local_id` is this node's ID, which is also authorized so that the local manager can call
+    /// the service.
     pub fn new(engine: &Engine, agent: &Agent, local_id: String) -> Self {
         let (doctor, paths) = (agent.doctor(), agent.paths());
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
         Self { images, local_id, doctor, assignments: agent.assignments(), paths }
     }
 
-    /// Returns the id of the calling node.
+    /// Authorizes the request and returns the ID of the calling node.
     fn authorize<T>(&self, request: &Request<T>) -> Result<String, Status> {
         let Some(Caller::Node { node_id, .. }) = request.extensions().get::<Caller>() else {
-            return Err(Status::unauthenticated("only members of the cluster may ask this"));
+            return Err(Status::unauthenticated("only cluster members may call this method"));
         };
         let is_peer =
             self.assignments.borrow().as_ref().is_some_and(|s| s.peers.contains_key(node_id));
         if is_peer || *node_id == self.local_id {
             return Ok(node_id.clone());
         }
-        let message = format!("node {node_id} is not among the nodes that this one knows");
+        let message = format!("node {node_id} is not a known peer of this node");
         Err(Status::permission_denied(message))
     }
 }

@@ -1,6 +1,6 @@
-//! The node's session with the managers: it registers, sends heartbeats and statuses, and receives assignments.
+//! Dispatcher session: registers the node, sends heartbeats and task statuses, and receives assignments.
 //!
-//! When a session breaks, everything on the node goes on, and the agent opens a new one with any manager that answers.
+//! If a session fails, tasks keep running while the agent opens a new session with any reachable manager.
 
 mod retry;
 mod status_reporter;
@@ -31,41 +31,42 @@ use crate::tasks::controller::Executor;
 use crate::tasks::report::StatusQueue;
 use crate::usage::{self, UsageFeed};
 
-/// After this time without an answer to a call, the session ends and another manager is tried.
+/// Timeout for a call, after which the session is closed and another manager is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The session ends after so many heartbeats without an answer. Another manager must hear of this node before it has missed
-/// four, or the cluster replaces its tasks while they run.
+/// Number of heartbeat periods without a response after which the session is closed. The node must reach another manager
+/// before it misses four heartbeats, or its running tasks are rescheduled.
 const MAX_MISSED_HEARTBEATS: u32 = 2;
-/// The first message has everything that is assigned to the node: thousands of tasks, with their secrets and configs.
+/// Maximum message size in bytes. The first message contains all of the node's assignments, which may be thousands of
+/// tasks with their secrets and configs.
 const MAX_MESSAGE_SIZE: usize = 64 << 20;
-/// Time between two descriptions of the node in heartbeats. Memory and processors may be added while it runs, and its hostname
-/// may be set late.
+/// Interval at which heartbeats include the node description. Memory and CPUs can be hot-plugged, and the hostname may
+/// be set after startup.
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
-/// Time between two heartbeats until the managers say another one.
+/// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 
-/// What a session needs of the node, and where it writes what the managers tell.
+/// Inputs of a session, and the channels on which it publishes updates from the managers.
 pub struct SessionConfig {
     pub credentials: Credentials,
-    /// Addresses of the managers, as they become known.
+    /// Addresses of the known managers.
     pub managers: watch::Receiver<Vec<String>>,
     pub executor: Arc<dyn Executor>,
     pub reports: StatusQueue,
     pub networks: Networks,
-    /// What the node's disks have left.
+    /// Disk pressure of the node.
     pub disk: watch::Receiver<DiskPressure>,
-    /// What the node and its tasks use.
+    /// Resource usage of the node and its tasks.
     pub usage: UsageFeed,
     pub state: watch::Sender<SessionState>,
     pub assignments: watch::Sender<Option<Arc<Assignments>>>,
-    /// The time until which singletons may run here. It changes with each heartbeat.
+    /// Expiration time of the node's singleton lease. Renewed by each heartbeat.
     pub lease: watch::Sender<Option<Instant>>,
 }
 
-/// Keeps a session open until cancelled.
+/// Maintains a session until canceled.
 ///
-/// A node that was removed from the cluster ends its tasks, which run elsewhere by now, and goes on trying: its user learns of
-/// the removal from `info`, and ends the membership with `leave`.
+/// A node that was removed from the cluster stops its tasks, which have already been rescheduled, and keeps retrying.
+/// `info` reports the removal, and the user must run `leave` to clear the membership.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     let mut backoff = MIN_BACKOFF;
     let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
@@ -80,7 +81,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                     config.state.send_modify(|state| state.connection = None);
                     handle_removal(&config, &status);
                     picker.record(&addr, &status, Instant::now());
-                    tracing::info!(manager = %addr, reason = %status.message(), "session ended");
+                    tracing::info!(manager = %addr, reason = %status.message(), "session closed");
                 }
             }
         }
@@ -107,7 +108,7 @@ fn handle_removal(config: &SessionConfig, status: &Status) {
     }
 }
 
-/// Runs a session from its registration to its end, which is always an error.
+/// Registers a session and runs it until it fails.
 async fn run_session(
     config: &SessionConfig,
     addr: &str,
@@ -153,8 +154,8 @@ async fn receive_messages(
     }
 }
 
-/// Sends heartbeats, and one at once when the node's certificate, keys, disks or host have changed. The answers renew the lease
-/// of singletons.
+/// Sends heartbeats periodically, and immediately when the node's certificate, keys, disk pressure or host network
+/// change. Each response renews the singleton lease.
 async fn send_heartbeats(
     config: &SessionConfig,
     mut client: DispatcherClient<Channel>,
@@ -197,7 +198,8 @@ async fn send_heartbeats(
             usage: sample.as_ref().map(|sample| sample.node),
             tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
         };
-        // The lease counts from here. The managers count from when they get the heartbeat, so theirs ends later.
+        // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
+        // here first.
         let sent_at = Instant::now();
         let limit = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
         let response = timeout(limit, client.heartbeat(request)).await;
@@ -222,11 +224,12 @@ async fn receive_assignments(
         let mut set = Assignments { session: session_id.to_owned(), ..Assignments::default() };
         loop {
             let message = next_message(&mut stream).await?.unpack();
-            let message = message.map_err(|e| Status::internal(format!("assignments: {e}")))?;
+            let message = message
+                .map_err(|e| Status::internal(format!("invalid assignments message: {e}")))?;
             if let Err(error) = set.apply(message) {
                 tracing::warn!(
                     %error,
-                    "an assignments message was lost: asking for all of them again"
+                    "missed an assignments message; requesting the full set"
                 );
                 break;
             }
@@ -236,9 +239,9 @@ async fn receive_assignments(
 }
 
 async fn next_message<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
-    stream.message().await?.ok_or_else(|| Status::unavailable("the manager ended the stream"))
+    stream.message().await?.ok_or_else(|| Status::unavailable("the manager closed the stream"))
 }
 
 fn timeout_error(limit: Duration) -> Status {
-    Status::deadline_exceeded(format!("no answer within {limit:?}"))
+    Status::deadline_exceeded(format!("no response within {limit:?}"))
 }

@@ -1,17 +1,17 @@
-//! What the session with the managers tells the rest of the node: whether there is one, and what the managers said last.
+//! Session state shared with the rest of the node: the current connection and the latest message from the managers.
 
 use swarm_api::{ApiClient, SessionMessage};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-/// Written by the session, followed by whoever depends on the managers.
+/// State published by the session for components that depend on the managers.
 #[derive(Debug, Clone, Default)]
 pub struct SessionState {
-    /// The open session; `None` while no manager answers.
+    /// Current session, or `None` while no manager is reachable.
     pub connection: Option<Connection>,
-    /// The managers' last message about this node and the cluster.
+    /// Latest message from the managers about this node and the cluster.
     pub message: Option<SessionMessage>,
-    /// The managers' reason, if they refuse this node for good because it was removed from the cluster.
+    /// Reason given by the managers if this node was permanently removed from the cluster.
     pub removed: Option<String>,
 }
 
@@ -19,17 +19,17 @@ pub struct SessionState {
 #[derive(Debug, Clone)]
 pub struct Connection {
     pub channel: Channel,
-    /// The name of the session at the managers.
+    /// Session ID assigned by the managers.
     pub session_id: String,
 }
 
 impl SessionState {
-    /// The client of whom this is true, by the managers' last word.
+    /// Returns the first API client in the latest session message that matches the predicate.
     pub fn client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
-    /// Returns whether the node is a manager according to the last session message. A certificate does not show a demotion.
+    /// Returns whether the node is a manager according to the latest session message. A certificate does not reflect a demotion.
     pub fn is_manager(&self, node_id: &str) -> bool {
         let mut managers = self.message.iter().flat_map(|message| &message.managers);
         managers.any(|manager| manager.node_id == node_id)
@@ -40,13 +40,14 @@ impl SessionState {
     }
 }
 
-/// Waits until there is another session than `known`, or none any more. Never returns once the agent has ended.
+/// Waits until the session differs from `current` and returns the new connection, or `None` if it was closed. Never
+/// returns after the agent has stopped.
 pub async fn next_connection(
     state: &mut watch::Receiver<SessionState>,
     current: Option<&Connection>,
 ) -> Option<Connection> {
     let current = current.map(|connection| connection.session_id.as_str());
-    // The guard on the state is gone before anything else is waited for.
+    // The state guard is dropped before the next await.
     let next = state.wait_for(|state| state.session_id() != current).await;
     let Ok(connection) = next.map(|state| state.connection.clone()) else {
         return std::future::pending().await;

@@ -1,4 +1,4 @@
-//! The tasks of this node: one actor for each, which drives its container step by step and reports what has become of it.
+//! Task execution. Each task has an actor that drives its container through its lifecycle and reports the status.
 
 pub mod container;
 pub mod controller;

@@ -1,5 +1,5 @@
-//! What the node and its tasks use. It is measured beside the session, in one go for all tasks: a heartbeat takes what there is
-//! and waits for nothing.
+//! Resource usage of the node and its tasks. All tasks are sampled together and independently of the session, so a
+//! heartbeat sends the latest sample without blocking.
 
 mod host;
 
@@ -16,27 +16,27 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::host::HostUsage;
 
-/// Time between two measurements until the managers say another one.
+/// Sampling interval used until the managers specify one.
 pub const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 
-/// What was used between two moments.
+/// Resource usage over one sampling interval.
 #[derive(Debug, Default, PartialEq)]
 pub struct UsageReport {
-    /// Without its time: that of the managers counts.
+    /// Usage of the node. The timestamp is unset, because the managers use their own clock.
     pub node: UsageSample,
-    /// All tasks that ran at both moments.
+    /// Usage of the tasks that were running at both the start and the end of the interval.
     pub tasks: Vec<TaskUsage>,
 }
 
-/// What is measured, for the session.
+/// Channels that connect the meter to the session.
 pub struct UsageFeed {
-    /// None until there were two moments.
+    /// Latest report, or `None` until two readings have been taken.
     pub latest: watch::Receiver<Option<Arc<UsageReport>>>,
-    /// Time between two measurements, which the managers decide.
+    /// Sampling interval, as set by the managers.
     pub period: watch::Sender<Duration>,
 }
 
-/// Measures the node again and again.
+/// Periodically samples resource usage.
 pub struct Meter {
     engine: Engine,
     dir: PathBuf,
@@ -45,14 +45,14 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Measures what the containers of `engine` use, and the disk that `folder` is on.
+    /// Creates a meter for the containers of `engine` and the filesystem that contains `dir`.
     pub fn new(engine: Engine, dir: PathBuf) -> (Self, UsageFeed) {
         let (sender, latest) = watch::channel(None);
         let (period_sender, period) = watch::channel(DEFAULT_PERIOD);
         (Self { engine, dir, period, latest: sender }, UsageFeed { latest, period: period_sender })
     }
 
-    /// Runs until cancelled.
+    /// Samples until canceled.
     pub async fn run(mut self, cancel: CancellationToken) {
         let mut previous: Option<Reading> = None;
         loop {
@@ -72,7 +72,7 @@ impl Meter {
         let mut running = self.engine.list();
         running.retain(|container| container.phase == Phase::Running);
         let samples = self.engine.samples(&running).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "could not measure the tasks of this node");
+            tracing::debug!(%error, "failed to sample task resource usage");
             Vec::new()
         });
         let task = |container: &ContainerState| container.task_labels()?.get(TASK_LABEL).cloned();
@@ -85,7 +85,7 @@ impl Meter {
     }
 }
 
-/// What was used until a moment.
+/// Cumulative usage counters at a point in time.
 struct Reading {
     at: Instant,
     host: HostUsage,
@@ -93,7 +93,8 @@ struct Reading {
 }
 
 impl Reading {
-    /// What was used since an earlier reading. A task that has begun since then is left out: nobody knows its mean yet.
+    /// Returns the usage since an earlier reading. Tasks that started after that reading are omitted, because they have
+    /// no average yet.
     fn since(&self, previous: &Self) -> UsageReport {
         let elapsed = self.at.duration_since(previous.at);
         let task = |(id, current): (&String, &Sample)| {
@@ -126,7 +127,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// How much a counter has grown per second. One that was reset has not grown.
+/// Returns a counter's increase per second, or 0 if the counter was reset.
 fn rate(current: u64, previous: u64, elapsed: Duration) -> u64 {
     let delta = u128::from(current.saturating_sub(previous)) * 1_000_000_000;
     let rate = delta.checked_div(elapsed.as_nanos()).unwrap_or(0);

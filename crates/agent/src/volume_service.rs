@@ -1,4 +1,4 @@
-//! Lists, creates and removes the node's volumes, for root on this host.
+//! gRPC service for listing, creating and removing this node's volumes.
 
 use swarm_api::time::from_nanos;
 use swarm_api::volumes_server::Volumes;
@@ -13,10 +13,10 @@ use tonic::{Request, Response, Status};
 
 use crate::session_state::SessionState;
 
-/// Serves [`Volumes`].
+/// Implementation of the [`Volumes`] gRPC service.
 pub struct VolumeService {
     engine: Engine,
-    /// Has the roles of the API clients.
+    /// Provides the roles of the API clients.
     session: watch::Receiver<SessionState>,
 }
 

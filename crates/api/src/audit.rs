@@ -1,13 +1,13 @@
 //! Lets a gRPC handler name the object of its audit event.
 //!
-//! The layer in front of a service creates the event and puts an [`ObjectName`] in the request. Only the handler decodes the
-//! message, so it supplies the name. The event is recorded whether or not it does.
+//! The audit layer creates the event and inserts an [`ObjectName`] into the request. Only the handler decodes the
+//! message, so it supplies the name. The event is recorded even if no name is set.
 
 use std::sync::{Arc, OnceLock};
 
 /// Outcome of a call that succeeded. Failed calls have a gRPC code name or an HTTP status code.
 pub const DONE: &str = "done";
-/// Outcome of a call whose result was not observed, for example because the client disconnected.
+/// Outcome of a call with an unobserved result, for example because the client disconnected.
 pub const UNKNOWN: &str = "unknown";
 
 /// Request extension that holds the kind and name of the audited object, such as `volume data`. Clones share the value.
@@ -26,7 +26,7 @@ impl ObjectName {
     }
 }
 
-/// Names the object of the request's audit event. Does nothing if the call is not audited or the object already has a name.
+/// Sets the object name of the request's audit event. Has no effect if the call is not audited or the name is already set.
 pub fn set_object<T>(request: &tonic::Request<T>, name: impl FnOnce(&T) -> String) {
     if let Some(object) = request.extensions().get::<ObjectName>() {
         object.set(name(request.get_ref()));

@@ -1,5 +1,5 @@
-//! Placement constraints: `key==value` or `key!=value`, compared literally and without regard to case, all of them ANDed
-//! (SwarmKit's rules).
+//! Placement constraints of the form `key==value` or `key!=value`. As in SwarmKit, values are compared literally and
+//! case-insensitively, and a node must match all constraints.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::generated::{Node, NodeRole};
 
-/// How key and value compare.
+/// Comparison operator of a constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
     /// `==`
@@ -18,69 +18,69 @@ pub enum Operator {
     NotEqual,
 }
 
-/// One parsed constraint.
+/// A parsed placement constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
-    /// Key, as the user wrote it.
+    /// Key as specified by the user.
     pub key: String,
     pub operator: Operator,
-    /// Value, as the user wrote it.
+    /// Value as specified by the user.
     pub value: String,
 }
 
-/// Why a text is no constraint.
+/// Error returned for an invalid constraint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// Neither `==` nor `!=`.
+    /// The expression contains neither `==` nor `!=`.
     #[error("invalid constraint \"{0}\": constraint expected one operator from ==, !=")]
     Operator(String),
-    /// The part before the operator.
+    /// The key is malformed.
     #[error("invalid constraint \"{text}\": key '{key}' is invalid")]
     Key {
-        /// The constraint.
+        /// The constraint expression.
         text: String,
-        /// Its key.
+        /// The invalid key.
         key: String,
     },
-    /// The part after it.
+    /// The value is malformed.
     #[error("invalid constraint \"{text}\": value '{value}' is invalid")]
     Value {
-        /// The constraint.
+        /// The constraint expression.
         text: String,
-        /// Its value.
+        /// The invalid value.
         value: String,
     },
-    /// No node has an attribute of this name.
-    #[error("invalid constraint \"{text}\": nodes have no {key}; did you mean {suggestion}?")]
+    /// The key is not a node attribute.
+    #[error("invalid constraint \"{text}\": unknown key {key}; did you mean {suggestion}?")]
     UnknownKey {
-        /// The constraint.
+        /// The constraint expression.
         text: String,
-        /// Its key.
+        /// The unknown key.
         key: String,
-        /// The key that was probably meant.
+        /// Suggested replacement for the key.
         suggestion: String,
     },
-    /// No node can have this value.
-    #[error("invalid constraint \"{text}\": {key} is {allowed}")]
+    /// The value can never match a node.
+    #[error("invalid constraint \"{text}\": {key} must be {allowed}")]
     Unsatisfiable {
-        /// The constraint.
+        /// The constraint expression.
         text: String,
-        /// Its key.
+        /// The constraint key.
         key: String,
-        /// Allowed values.
+        /// Description of the allowed values.
         allowed: &'static str,
     },
 }
 
-/// Attributes of a node that constraints can name, besides labels. `Constraint::matches` reads each of them.
+/// Node attributes available to constraints, excluding labels. Keep in sync with `Constraint::matches`.
 const KEYS: [&str; 6] =
     ["node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
-/// Prefixes of labels: those of the node's object, and those that its daemon was started with.
+/// Key prefixes for node labels (from the node spec) and engine labels (from the daemon's configuration).
 pub const LABEL_PREFIXES: [&str; 2] = ["node.labels.", "engine.labels."];
 
 fn regex(pattern: &str) -> Regex {
-    #[expect(clippy::expect_used, reason = "the patterns are constants that the tests compile")]
-    Regex::new(pattern).expect("a constant pattern")
+    #[expect(clippy::expect_used, reason = "the patterns are constants covered by tests")]
+    Regex::new(pattern).expect("regex should be valid")
 }
 
 static KEY: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i)^[a-z_][a-z0-9\-_.]+$"));
@@ -98,7 +98,7 @@ impl std::fmt::Display for Constraint {
 }
 
 impl Constraint {
-    /// Parses one constraint.
+    /// Parses a constraint expression.
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
         let (key, operator, value) = [("==", Operator::Equal), ("!=", Operator::NotEqual)]
             .into_iter()
@@ -113,7 +113,7 @@ impl Constraint {
         Ok(Self { key: key.to_owned(), operator, value: value.to_owned() })
     }
 
-    /// Parses one constraint and refuses one that no node could ever satisfy.
+    /// Parses a constraint expression and rejects it if no node could ever satisfy it.
     pub fn parse_satisfiable(text: &str) -> Result<Self, ConstraintError> {
         let constraint = Self::parse(text)?;
         let (text, key) = (text.to_owned(), constraint.key.clone());
@@ -128,7 +128,7 @@ impl Constraint {
             (!is_valid).then_some("manager or worker")
         } else if key_is("node.ip") {
             let is_valid = value.parse::<IpAddr>().is_ok() || value.parse::<IpNet>().is_ok();
-            (!is_valid).then_some("an address or a subnet")
+            (!is_valid).then_some("an IP address or a subnet")
         } else {
             None
         };
@@ -138,22 +138,22 @@ impl Constraint {
         }
     }
 
-    /// Whether `values` satisfy it: `==` needs one that is equal, `!=` needs that none is.
+    /// Returns whether `values` satisfy the constraint: `==` requires at least one equal value, and `!=` requires none.
     pub fn matches_any(&self, values: &[&str]) -> bool {
         let has_match = values.iter().any(|v| v.eq_ignore_ascii_case(&self.value));
         has_match == (self.operator == Operator::Equal)
     }
 
-    /// Whether `node` satisfies it. An unknown key never matches.
+    /// Returns whether `node` satisfies the constraint. An unknown key never matches.
     pub fn matches(&self, node: &Node) -> bool {
         let description = node.description.as_ref();
         let platform = description.and_then(|d| d.platform.as_ref());
-        // This runs for thousands of nodes in a row, so nothing is copied.
+        // Avoid allocations here: this runs for thousands of nodes in a row.
         let key_is = |name: &str| self.key.eq_ignore_ascii_case(name);
         if key_is("node.id") {
             self.matches_any(&[&node.id])
         } else if key_is("node.hostname") {
-            // A node with another node's hostname must not get the tasks that are pinned to that name.
+            // A node with a conflicting hostname must not receive tasks pinned to that hostname.
             let is_eligible = !node.has_hostname_conflict() || self.operator == Operator::NotEqual;
             is_eligible && self.matches_any(&[description.map_or("", |d| &d.hostname)])
         } else if key_is("node.ip") {
@@ -178,8 +178,8 @@ impl Constraint {
         self.label(node).is_some_and(|value| self.matches_any(&[value]))
     }
 
-    /// Value of the label that the key names, empty if the node lacks it; `None` if the key names no label. Label keys keep
-    /// their case.
+    /// Returns the value of the label selected by the key, or an empty string if the node does not have that label.
+    /// Returns `None` if the key is not a label key. Label names are case-sensitive.
     pub fn label<'n>(&self, node: &'n Node) -> Option<&'n str> {
         let prefixed = |prefix: &str| match self.key.get(..prefix.len()) {
             Some(start) if start.eq_ignore_ascii_case(prefix) => self.key.get(prefix.len()..),
@@ -195,7 +195,7 @@ impl Constraint {
         Some(labels.and_then(|l| l.get(name)).map_or("", String::as_str))
     }
 
-    /// Compares addresses: the value is an address or a subnet, and anything else never matches.
+    /// Matches `addr` against the value, which must be an IP address or a subnet. Any other value never matches.
     fn matches_ip(&self, addr: &str) -> bool {
         let ip = addr
             .parse::<IpAddr>()
@@ -213,7 +213,7 @@ impl Constraint {
     }
 }
 
-/// Whether nodes have an attribute of this name.
+/// Returns whether `key` is a valid node attribute or label key.
 fn is_valid_key(key: &str) -> bool {
     let is_label = |prefix: &&str| {
         key.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
@@ -223,7 +223,7 @@ fn is_valid_key(key: &str) -> bool {
         || LABEL_PREFIXES.iter().any(is_label)
 }
 
-/// Guesses which key was meant by an unknown one: the same without its prefix, or else a label.
+/// Suggests a replacement for an unknown key: a node attribute with the same last component, or else a node label.
 fn suggest_key(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     let bare = ["node.", "engine."].iter().find_map(|p| lower.strip_prefix(p)).unwrap_or(&lower);
@@ -239,19 +239,19 @@ fn suggest_key(key: &str) -> String {
     {
         return (*candidate).to_owned();
     }
-    // Labels keep their case.
+    // Label names are case-sensitive.
     let label = key.get(key.len() - bare.len()..).unwrap_or(key);
     let label = ["labels.", "label."].iter().find_map(|p| label.strip_prefix(p)).unwrap_or(label);
     format!("node.labels.{}", if matches!(label, "labels" | "label") { "KEY" } else { label })
 }
 
-/// Whether tasks can be spread over what `text` names: a label of nodes or of their engines.
+/// Returns whether `text` is a valid spread descriptor: a node label or an engine label.
 pub fn is_spread_descriptor(text: &str) -> bool {
     let label = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.is_empty());
     label("node.labels.") || label("engine.labels.")
 }
 
-/// Go's name of an architecture, which the kernel may call by another name.
+/// Converts a kernel architecture name to its Go (`GOARCH`) equivalent.
 pub fn normalize_arch(name: &str) -> &str {
     match name {
         "x86_64" | "x86-64" => "amd64",
@@ -329,7 +329,7 @@ mod tests {
         }
     }
 
-    /// Keys but for labels, and all values, are compared without regard to case.
+    /// Values and attribute keys are case-insensitive; label names are not.
     #[test]
     fn each_key_matches_its_attribute() {
         for (text, expected) in [
@@ -340,7 +340,7 @@ mod tests {
             ("node.role!=manager", true),
             ("node.platform.os==Linux", true),
             ("node.platform.arch==x86_64", true),
-            // Both are names of one architecture.
+            // `amd64` is an alias of `x86_64`.
             ("node.platform.arch==amd64", true),
             ("node.platform.arch!=amd64", false),
             ("Node.Labels.Zone==east", true),
@@ -372,15 +372,15 @@ mod tests {
     #[test]
     fn rejects_unsatisfiable_constraint_with_suggestion() {
         for (text, reason) in [
-            ("rack==large", "nodes have no rack; did you mean node.labels.rack?"),
-            ("node.Rack!=large", "nodes have no node.Rack; did you mean node.labels.Rack?"),
-            ("node.label.rack==a", "nodes have no node.label.rack; did you mean node.labels.rack?"),
-            ("node.labels==a", "nodes have no node.labels; did you mean node.labels.KEY?"),
-            ("node.name==w1", "nodes have no node.name; did you mean node.hostname?"),
-            ("hostname==w1", "nodes have no hostname; did you mean node.hostname?"),
-            ("node.arch==amd64", "nodes have no node.arch; did you mean node.platform.arch?"),
-            ("node.role==boss", "node.role is manager or worker"),
-            ("node.ip!=w1", "node.ip is an address or a subnet"),
+            ("rack==large", "unknown key rack; did you mean node.labels.rack?"),
+            ("node.Rack!=large", "unknown key node.Rack; did you mean node.labels.Rack?"),
+            ("node.label.rack==a", "unknown key node.label.rack; did you mean node.labels.rack?"),
+            ("node.labels==a", "unknown key node.labels; did you mean node.labels.KEY?"),
+            ("node.name==w1", "unknown key node.name; did you mean node.hostname?"),
+            ("hostname==w1", "unknown key hostname; did you mean node.hostname?"),
+            ("node.arch==amd64", "unknown key node.arch; did you mean node.platform.arch?"),
+            ("node.role==boss", "node.role must be manager or worker"),
+            ("node.ip!=w1", "node.ip must be an IP address or a subnet"),
         ] {
             let message = Constraint::parse_satisfiable(text).unwrap_err().to_string();
             assert_eq!(message, format!("invalid constraint \"{text}\": {reason}"));

@@ -1,22 +1,22 @@
-//! The data path: traffic between containers on different nodes.
+//! Settings for the data path, which carries traffic between containers on different nodes.
 
 use std::ops::RangeInclusive;
 
-/// Its UDP port unless the user chooses another one: that of VXLAN (RFC 7348).
+/// Default UDP port of the data path: the VXLAN port from RFC 7348.
 pub const DEFAULT_PORT: u16 = 4789;
-/// The ports that users may choose, as with Docker.
+/// Allowed port range. Matches Docker.
 const PORTS: RangeInclusive<u16> = 1024..=49151;
 
-/// A port that the data path cannot have.
+/// Error returned for a data path port outside the allowed range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "data path port {0} is out of range: want one from {least} to {most}",
+    "data path port {0} is out of range: expected a number from {least} to {most}",
     least = PORTS.start(),
     most = PORTS.end()
 )]
 pub struct PortOutOfRange(u32);
 
-/// The port for the one that a user chose; 0 stands for the default.
+/// Validates a configured data path port. A value of 0 selects [`DEFAULT_PORT`].
 pub fn port(configured: u32) -> Result<u16, PortOutOfRange> {
     match u16::try_from(configured) {
         Ok(0) => Ok(DEFAULT_PORT),
@@ -33,8 +33,9 @@ mod tests {
     fn rejects_out_of_range_port() {
         assert_eq!([port(0), port(1024), port(49151)], [Ok(4789), Ok(1024), Ok(49151)]);
         for invalid in [1, 1023, 49152, 65536 + 4789] {
-            let expected =
-                format!("data path port {invalid} is out of range: want one from 1024 to 49151");
+            let expected = format!(
+                "data path port {invalid} is out of range: expected a number from 1024 to 49151"
+            );
             assert_eq!(port(invalid).unwrap_err().to_string(), expected);
         }
     }

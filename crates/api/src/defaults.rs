@@ -1,5 +1,5 @@
-//! Values of settings that a spec leaves open. The managers write them into every spec that they store, so a later release
-//! with other defaults does not change existing services.
+//! Default values for unset spec fields. Managers write the defaults into every stored spec, so changing a default in a
+//! later release does not affect existing services.
 
 use std::time::Duration;
 
@@ -9,33 +9,33 @@ use crate::generated::{
 };
 use crate::time::to_proto;
 
-/// Pause before a task that ended is replaced.
+/// Delay before a terminated task is replaced.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
-/// How long a new task is watched before its update goes on.
+/// Time for which a new task is monitored before the update continues.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
-/// Slots that are updated at a time.
+/// Number of slots updated concurrently.
 pub const UPDATE_PARALLELISM: u64 = 1;
-/// How long a container may take to stop before it is killed.
+/// Time to wait for a container to stop before killing it.
 pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Pause between two steps of autoscaling.
+/// Minimum interval between autoscaling steps.
 pub const AUTOSCALE_COOLDOWN: Duration = Duration::from_secs(60);
-/// Ended runs of a scheduled job that are kept.
+/// Number of finished runs retained for a scheduled job.
 pub const JOB_HISTORY: usize = 5;
-/// Tasks that are kept per slot, the live one included.
+/// Number of tasks retained per slot, including the current task.
 pub const TASK_HISTORY: i64 = 5;
-/// Mode of the files that secrets and configs become: everybody in the container may read them, as with Docker.
+/// File mode of secrets and configs: world-readable inside the container, as in Docker.
 pub const FILE_MODE: u32 = 0o444;
 
-/// Entries of their log after which managers make a snapshot.
+/// Number of Raft log entries between snapshots.
 pub const SNAPSHOT_INTERVAL: u64 = 10_000;
-/// Entries that stay in the managers' log behind a snapshot.
+/// Number of Raft log entries retained after a snapshot for slow followers.
 pub const LOG_ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 500;
 
-/// Addresses that subnets of networks are cut from.
+/// Address pool from which network subnets are allocated.
 pub const ADDRESS_POOL: &str = "10.0.0.0/8";
 
 impl ServiceSpec {
-    /// Writes the defaults into all settings that are left open.
+    /// Sets all unset fields to their default values.
     pub fn fill_defaults(&mut self) {
         let is_job = self.is_job();
         self.mode = Some(self.mode());
@@ -48,7 +48,7 @@ impl ServiceSpec {
         if let Some(task) = &mut self.task {
             fill_task(task, is_job);
         }
-        // Jobs are not updated: a changed job runs again.
+        // Jobs have no rolling updates; changing a job starts a new run.
         for config in [&mut self.update, &mut self.rollback].into_iter().filter(|_| !is_job) {
             let parallelism = UPDATE_PARALLELISM;
             let config = config
@@ -58,8 +58,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Removes settings that equal the defaults, so that [`Self::fill_defaults`] gives the same spec again. The endpoint
-    /// mode stays, because clients of Docker expect it.
+    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec. The endpoint mode is
+    /// preserved because Docker clients expect it.
     pub fn omit_defaults(&mut self) {
         let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
         defaults.fill_defaults();
@@ -71,7 +71,7 @@ impl ServiceSpec {
 }
 
 impl TaskSpec {
-    /// Removes settings that equal the defaults; those of jobs are others.
+    /// Clears fields that equal their defaults. Jobs have different defaults, selected by `is_job`.
     pub fn omit_defaults(&mut self, is_job: bool) {
         let container = Some(ContainerSpec::default());
         let mut defaults = TaskSpec { container, ..TaskSpec::default() };
@@ -88,7 +88,7 @@ fn fill_task(task: &mut TaskSpec, is_job: bool) {
     let restart = task.restart.get_or_insert_default();
     restart.delay.get_or_insert_with(|| to_proto(RESTART_DELAY));
     restart.window.get_or_insert_default();
-    // A job's task that succeeded is done.
+    // A job task that succeeded must not be restarted.
     if is_job && restart.condition() == RestartCondition::Any {
         restart.set_condition(RestartCondition::OnFailure);
     }
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(container.configs[0].file.as_ref().unwrap().name, "/conf");
         let filled = spec.clone();
         spec.fill_defaults();
-        assert_eq!(spec, filled, "what is filled in stays");
+        assert_eq!(spec, filled, "fill_defaults should be idempotent");
     }
 
     #[test]
@@ -153,7 +153,11 @@ mod tests {
         spec.omit_defaults();
         assert_eq!((spec.update, spec.rollback), (None, None));
         let task = spec.task.as_ref().unwrap();
-        assert_eq!(task.restart, filled.task.as_ref().unwrap().restart, "it is no default");
+        assert_eq!(
+            task.restart,
+            filled.task.as_ref().unwrap().restart,
+            "custom policy should be preserved"
+        );
         assert_eq!(task.container.as_ref().unwrap().stop_grace_period, None);
         spec.fill_defaults();
         assert_eq!(spec, filled);

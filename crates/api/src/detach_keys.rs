@@ -1,25 +1,25 @@
-//! The keys with which a user leaves a command that goes on without him: Ctrl-P and Ctrl-Q, as with Docker.
+//! Key sequence that detaches the client from a running process. The default is Ctrl-P Ctrl-Q, as in Docker.
 
-/// The keys by default.
+/// Ctrl-P, Ctrl-Q.
 const DEFAULT_KEYS: [u8; 2] = [0x10, 0x11];
-/// Precedes a character that is typed with the control key.
+/// Prefix of a control key in a key specification.
 const CTRL_PREFIX: &str = "ctrl-";
-/// Bits of a character that the control key leaves.
+/// Mask that converts a character to its control code.
 const CTRL_MASK: u8 = 0x1f;
 
-/// Why a text names no keys.
+/// Error returned for an invalid detach key specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid detach keys \"{0}\": want characters with commas between them, each alone or as \
-     ctrl-CHARACTER, such as ctrl-p,ctrl-q"
+    "invalid detach keys \"{0}\": expected a comma-separated list of characters or \
+     ctrl-CHARACTER keys, such as ctrl-p,ctrl-q"
 )]
 pub struct InvalidKeys(String);
 
-/// Looks for the keys in what a user types.
+/// Detects the detach sequence in terminal input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DetachKeys {
     keys: Vec<u8>,
-    /// How many of them came last. They are held back, because the next one decides whom they are for.
+    /// Number of keys matched so far. Matched keys are withheld until the sequence completes or is interrupted.
     matched: usize,
 }
 
@@ -30,7 +30,7 @@ impl Default for DetachKeys {
 }
 
 impl DetachKeys {
-    /// Reads `ctrl-p,ctrl-q` or `x,y`. An empty text stands for the default.
+    /// Parses a specification such as `ctrl-p,ctrl-q` or `x,y`. An empty string selects the default.
     pub fn parse(text: &str) -> Result<Self, InvalidKeys> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -40,7 +40,7 @@ impl DetachKeys {
         Ok(Self { keys, matched: 0 })
     }
 
-    /// What of `typed` is for the command; `None` once the keys are complete.
+    /// Returns the input bytes to forward to the process, or `None` if the detach sequence is complete.
     pub fn filter(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::with_capacity(input.len());
         for byte in input {
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(keys.filter(b"ls\n").unwrap(), b"ls\n");
         assert_eq!(keys.filter(b"a\x10").unwrap(), b"a");
         assert_eq!(keys.filter(b"b").unwrap(), b"\x10b");
-        // The second one may begin the keys anew.
+        // The second Ctrl-P may start a new sequence.
         assert_eq!(keys.filter(b"\x10\x10").unwrap(), b"\x10");
         assert_eq!(keys.filter(b"\x11"), None);
     }

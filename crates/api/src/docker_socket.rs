@@ -1,16 +1,16 @@
-//! Access to Docker's API for containers that mount its socket. Programs that control a Docker cluster look for the socket
-//! at one of two paths.
+//! Docker API access for containers that mount the Docker socket.
 
 use crate::mount::Type;
 use crate::{DockerSocket, Mount};
 
-/// Paths at which programs look for Docker's API.
+/// Paths at which Docker clients expect the API socket.
 pub const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
-/// Label on containers that may not do everything by Docker's API, whatever way they find a socket: the word for what they may.
+/// Label set on containers with restricted Docker API access. Its value is the access level, which applies regardless of
+/// how the container reaches a socket.
 pub const LABEL: &str = "com.docker.swarm.docker-socket";
 
-/// Words that users write for each kind of access.
+/// User-facing names of the access levels.
 const ACCESS_NAMES: &[(&str, DockerSocket)] = &[
     ("full", DockerSocket::Full),
     ("read-only", DockerSocket::ReadOnly),
@@ -18,23 +18,23 @@ const ACCESS_NAMES: &[(&str, DockerSocket)] = &[
     ("default", DockerSocket::Default),
 ];
 
-/// A word that names no kind of access.
+/// Error returned for an unknown access level.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid access to Docker's API \"{0}\": want full, read-only, off or default")]
+#[error("invalid Docker API access \"{0}\": expected full, read-only, off or default")]
 pub struct UnknownAccess(String);
 
-/// Reads `full`, `read-only`, `off`, or `default` for what the cluster's settings say.
+/// Parses `full`, `read-only`, `off` or `default`. The value `default` selects the cluster setting.
 pub fn parse(text: &str) -> Result<DockerSocket, UnknownAccess> {
     let entry = ACCESS_NAMES.iter().find(|(name, _)| *name == text);
     entry.map(|(_, access)| *access).ok_or_else(|| UnknownAccess(text.to_owned()))
 }
 
-/// The word for it.
+/// Returns the user-facing name of an access level.
 pub fn as_str(access: DockerSocket) -> &'static str {
     ACCESS_NAMES.iter().find(|(_, level)| *level == access).map_or("", |(name, _)| name)
 }
 
-/// The access that a container gets if the cluster's default is `default`.
+/// Returns a container's effective access level, given the cluster's `default`.
 pub fn resolve(requested: DockerSocket, default: DockerSocket) -> DockerSocket {
     match (requested, default) {
         (DockerSocket::Default, DockerSocket::Default) => DockerSocket::Full,
@@ -43,7 +43,7 @@ pub fn resolve(requested: DockerSocket, default: DockerSocket) -> DockerSocket {
     }
 }
 
-/// Whether it is a mount of the socket.
+/// Returns whether `mount` is a bind mount of the Docker socket.
 pub fn is_socket(mount: &Mount) -> bool {
     mount.r#type() == Type::Bind && PATHS.contains(&mount.source.as_str())
 }

@@ -1,23 +1,23 @@
-//! Network drivers: how the nodes make a network.
+//! Network drivers.
 
 use crate::generated::NetworkSpec;
 
-/// Drivers of the networks that users make.
+/// Driver of a user-defined network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Driver {
-    /// One network over all nodes.
+    /// A network that spans all nodes.
     Overlay,
-    /// Every node has one of its own: tasks reach those on the same node.
+    /// A node-local network. Tasks can reach only tasks on the same node.
     Bridge,
-    /// The network that a link of the hosts is in: tasks have addresses of their own there.
+    /// The network of a host interface. Each task has its own address on that network.
     Macvlan,
 }
 
 impl Driver {
-    /// All of them.
+    /// All supported drivers.
     pub const ALL: [Driver; 3] = [Self::Overlay, Self::Bridge, Self::Macvlan];
 
-    /// As users write it.
+    /// Returns the user-facing driver name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Overlay => "overlay",
@@ -26,12 +26,12 @@ impl Driver {
         }
     }
 
-    /// The driver of that name.
+    /// Parses a driver name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|driver| driver.name() == name)
     }
 
-    /// The driver that a spec names. The managers refuse specs with unknown drivers.
+    /// Returns the driver configured in `spec`, defaulting to overlay. Managers reject specs with unknown drivers.
     pub fn from_spec(spec: Option<&NetworkSpec>) -> Self {
         spec.and_then(|spec| Self::parse(&spec.driver)).unwrap_or(Self::Overlay)
     }

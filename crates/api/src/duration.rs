@@ -1,10 +1,12 @@
-//! Durations as users write them: Go's syntax (`1h0m0.5s`, `250ms`), as in every flag and compose file of Docker.
+//! Parsing and formatting of durations in Go syntax (`1h0m0.5s`, `250ms`), as used by Docker flags and Compose files.
 
 use std::time::Duration;
 
-/// Why a text is no duration.
+/// Error returned for an invalid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid duration \"{0}\": want a number with a unit (ns, us, ms, s, m, h), such as 1m30s")]
+#[error(
+    "invalid duration \"{0}\": expected a number with a unit (ns, us, ms, s, m, h), such as 1m30s"
+)]
 pub struct DurationError(String);
 
 const UNITS: [(&str, f64); 8] = [
@@ -18,7 +20,7 @@ const UNITS: [(&str, f64); 8] = [
     ("h", 3600e9),
 ];
 
-/// Nanoseconds of `text`; may be negative.
+/// Parses a possibly negative duration and returns it in nanoseconds.
 pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
     let error = || DurationError(text.to_owned());
     let (sign, mut rest) = match text.strip_prefix('-') {
@@ -41,20 +43,20 @@ pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
         total += number * scale;
         rest = &rest[end..];
     }
-    // Go refuses what does not fit in 64 bits; 2^63 is about 9.22e18.
+    // Go rejects durations that overflow an `i64`; 2^63 is about 9.22e18.
     if total >= 9.2e18 {
         return Err(error());
     }
     Ok((sign * total).round() as i64)
 }
 
-/// A duration that may not be negative.
+/// Parses a non-negative duration.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let nanos = parse_nanos(text)?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| DurationError(text.to_owned()))
 }
 
-/// As Go prints a duration: `1m30s`, `250ms`, `0s`.
+/// Formats a duration like Go: `1m30s`, `250ms`, `0s`.
 pub fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     if nanos == 0 {
@@ -78,7 +80,7 @@ pub fn format(duration: Duration) -> String {
     }
 }
 
-/// `nanos / unit` without trailing zeros.
+/// Formats `nanos / unit` as a decimal without trailing zeros.
 fn decimal(nanos: u128, unit: u128) -> String {
     let width = unit.ilog10() as usize;
     let text = format!("{}.{:0width$}", nanos / unit, nanos % unit);

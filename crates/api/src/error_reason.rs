@@ -1,5 +1,5 @@
-//! Reasons of errors as values. A server sends one with the gRPC status, and clients compare it, so messages can be
-//! reworded at any time. On the wire it is a `google.rpc.ErrorInfo`, as other gRPC services use it.
+//! Machine-readable error reasons. Servers attach a reason to the gRPC status as a standard `google.rpc.ErrorInfo`.
+//! Clients match on the reason, so error messages can change freely.
 
 use std::collections::HashMap;
 
@@ -8,13 +8,13 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::generated::ErrorReason;
 
-/// Distinguishes these reasons from those of other services.
+/// `ErrorInfo` domain of these reasons.
 const DOMAIN: &str = "swarm.v1";
-/// Key of the detail that holds the cause, for clients that write their own message.
+/// Metadata key of the cause, for clients that format their own message.
 const CAUSE: &str = "cause";
 
 impl ErrorReason {
-    /// A status with this reason. `cause` is the variable part of the message and may be empty.
+    /// Creates a status with this reason. `cause` is the variable part of the message and may be empty.
     pub fn status(self, code: Code, message: impl Into<String>, cause: &str) -> Status {
         let cause = (CAUSE.to_owned(), cause.to_owned());
         let details =
@@ -22,13 +22,13 @@ impl ErrorReason {
         Status::with_error_details(code, message, details)
     }
 
-    /// The reason that `status` names.
+    /// Returns the reason attached to `status`.
     pub fn from_status(status: &Status) -> Self {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
         info.and_then(|info| Self::from_str_name(&info.reason)).unwrap_or_default()
     }
 
-    /// The cause that `status` gives for its reason; empty if it gives none.
+    /// Returns the cause attached to `status`, or an empty string if there is none.
     pub fn cause(status: &Status) -> String {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
         info.and_then(|mut info| info.metadata.remove(CAUSE)).unwrap_or_default()
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn reason_round_trips_through_headers() {
-        let cause = "m2 does not answer";
+        let cause = "m2 is not responding";
         let status = ErrorReason::NoLeader.status(Code::Unavailable, "there is no leader", cause);
         let mut headers = http::HeaderMap::new();
         status.add_header(&mut headers).unwrap();

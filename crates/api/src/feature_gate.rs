@@ -1,47 +1,48 @@
-//! Features of specs and objects that came after the first release. An older swarmd drops such a field silently: a manager
-//! when it replicates the object, a worker when it runs the task. So each node reports its level, and a feature is used
-//! only where all that need it know it.
+//! Feature gates for fields added after the first release.
+//!
+//! An older swarmd silently drops unknown fields: a manager when it replicates the object, and a worker when it runs the
+//! task. Each node therefore reports its feature level, and a feature can be used only if all nodes involved support it.
 
 use crate::generated::{ContainerSpec, DockerSocket, Node, Privileges, TaskSpec, Userns};
 
-/// Level of this release. It grows with each release that adds a field whose loss does harm.
+/// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
 pub const CURRENT_LEVEL: u32 = 1;
 
-/// A feature that older nodes do not know.
+/// A feature that older nodes do not support.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// As users write it.
+    /// User-facing name.
     pub name: &'static str,
-    /// The first level that has it.
+    /// Minimum feature level that supports the feature.
     pub since: u32,
 }
 
-/// Security options of containers.
+/// Container security options.
 pub const SECURITY_OPT: Feature = Feature { name: "security_opt", since: 1 };
-/// User namespaces of containers.
+/// Container user namespaces.
 pub const USERNS: Feature = Feature { name: "userns", since: 1 };
-/// Devices, rights and namespaces of the node for containers.
+/// Privileged mode, host devices and host namespaces.
 pub const HOST_ACCESS: Feature = Feature { name: "privileged, devices, pid and ipc", since: 1 };
-/// Access to Docker's API for containers that mount its socket. Older nodes mount whatever is at that path.
+/// Docker API access control for containers that mount the socket. Older nodes mount the host path without restrictions.
 pub const DOCKER_SOCKET: Feature = Feature { name: "docker-socket", since: 1 };
-/// Credentials that the cluster keeps beside a service.
+/// Registry credentials stored with a service.
 pub const REGISTRY_AUTH: Feature = Feature { name: "with-registry-auth", since: 1 };
-/// Secrets and configs that are filled in for each task.
+/// Templated secrets and configs, expanded per task.
 pub const TEMPLATE_DRIVER: Feature = Feature { name: "template-driver", since: 1 };
-/// Clients from other machines, and what their roles mean. An older node would let each of them do everything.
+/// Remote API clients and their roles. An older node would grant every client full access.
 pub const API_CLIENTS: Feature = Feature { name: "client", since: 1 };
-/// A registry that all nodes know.
-pub const REGISTRY: Feature = Feature { name: "a registry of the swarm", since: 1 };
-/// Who did what. An older manager would not keep it.
+/// The cluster registry.
+pub const REGISTRY: Feature = Feature { name: "the cluster registry", since: 1 };
+/// The audit log. An older manager would discard its events.
 pub const AUDIT: Feature = Feature { name: "audit", since: 1 };
-/// Removed networks that stay for their last tasks.
-pub const PENDING_DELETE: Feature = Feature { name: "removed networks that are in use", since: 1 };
+/// Deferred deletion of networks that tasks still use.
+pub const PENDING_DELETE: Feature = Feature { name: "deferred network removal", since: 1 };
 
-/// Containers that nodes' users run by themselves in networks of the cluster.
+/// Standalone containers attached to cluster networks.
 pub const CONTAINER_ATTACHMENTS: Feature =
-    Feature { name: "a container of no service in this network", since: 1 };
+    Feature { name: "attaching a standalone container to this network", since: 1 };
 
-/// Features that managers must know so that a task's spec is kept as it is.
+/// Returns the features that managers must support to store `spec` without dropping fields.
 pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let sets_userns = spec.container.as_ref().is_some_and(|c| c.userns() != Userns::Default);
     let features = [
@@ -53,8 +54,7 @@ pub fn required_to_store(spec: &TaskSpec) -> impl Iterator<Item = &'static Featu
     features.into_iter().flatten()
 }
 
-/// Features that a node must know to run a task as its spec says. A user namespace that is used only where possible is not
-/// among them.
+/// Returns the features that a node must support to run a task with `spec`. A best-effort user namespace is not required.
 pub fn required_to_run(spec: &TaskSpec) -> impl Iterator<Item = &'static Feature> {
     let private = spec.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
     let features = [
@@ -81,13 +81,13 @@ fn has_security_opts(spec: &TaskSpec) -> bool {
 }
 
 impl Node {
-    /// Whether its swarmd knows the feature. A node that has not described itself yet has just joined, and counts as
-    /// current.
+    /// Returns whether the node supports `feature`. A newly joined node that has not yet reported a description is
+    /// assumed to be up to date.
     pub fn supports(&self, feature: &Feature) -> bool {
         self.has_level(feature.since)
     }
 
-    /// Whether its swarmd knows all features of this one.
+    /// Returns whether the node supports all features of this release.
     pub fn supports_all_features(&self) -> bool {
         self.has_level(CURRENT_LEVEL)
     }
@@ -97,7 +97,7 @@ impl Node {
         reported.is_none_or(|description| description.feature_level >= level)
     }
 
-    /// `m2 (ID) runs swarmd 1.2.3`.
+    /// Describes the node's version for messages, such as `m2 (ID) runs swarmd 1.2.3`.
     pub fn describe_version(&self) -> String {
         let engine = self.description.as_ref().and_then(|d| d.engine.as_ref());
         let version = engine.map_or("", |engine| engine.version.as_str());
@@ -118,7 +118,10 @@ mod tests {
         };
         assert!(!node(Some(Platform::default()), 0).supports(&USERNS));
         assert!(node(Some(Platform::default()), CURRENT_LEVEL).supports(&USERNS));
-        assert!(node(None, 0).supports(&USERNS), "it has not said anything yet");
+        assert!(
+            node(None, 0).supports(&USERNS),
+            "node without a description should be assumed up to date"
+        );
     }
 
     #[test]

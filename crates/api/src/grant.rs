@@ -19,7 +19,7 @@ pub const MAX_PIDS: i64 = 16_384;
 pub const MAX_LOCKED_BYTES: i64 = 64 << 20;
 /// Shortest prefix of an IPv4 subnet that an operator may take from the address pool.
 const MIN_SUBNET_PREFIX: u8 = 16;
-/// Ports below this one identify the node itself, such as that of SSH.
+/// Ports below this number are reserved for the node's own services, such as SSH.
 const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
 /// Privileged ports that operators may publish.
 const HTTP_PORTS: [u32; 2] = [80, 443];
@@ -37,7 +37,7 @@ pub enum Grant {
     Pids(i64),
     /// A limit of unswappable memory above [`MAX_LOCKED_BYTES`].
     Ulimit(Ulimit),
-    /// Overlapping runs of a scheduled job, whose number no quota can bound.
+    /// Overlapping runs of a scheduled job, which no quota can bound.
     ConcurrentRuns,
     /// Full access to the Docker API regardless of the cluster's default.
     FullDockerSocket,
@@ -148,7 +148,7 @@ pub fn restricted_secret_setting(spec: &SecretSpec) -> Option<String> {
     None
 }
 
-/// Like [`of_secret`], for a config.
+/// Like [`restricted_secret_setting`], for a config.
 pub fn restricted_config_setting(spec: &ConfigSpec) -> Option<String> {
     let ConfigSpec { annotations, data: _, template_driver: _ } = spec;
     allow_annotations(annotations.as_ref());

@@ -1,18 +1,19 @@
-//! What a container may have of its node beyond others: all rights, single devices, and the node's own view of processes.
+//! Host access for containers: privileged mode, devices, and the host's PID and IPC namespaces.
 
 use crate::{ContainerSpec, Device, HostAccess};
 
-/// A text that names no device of a node.
+/// Error returned for an invalid device specification.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid device \"{0}\": want /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name")]
+#[error("invalid device \"{0}\": expected /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name")]
 pub struct InvalidDevice(String);
 
-/// Whether a device is one that its vendor describes on the node. Its source is its name then, and the rest is empty.
+/// Returns whether `device` is a Container Device Interface (CDI) device. Its source is then the CDI name and its other
+/// fields are empty.
 pub fn is_cdi_device(device: &Device) -> bool {
     device.target.is_empty()
 }
 
-/// Whether one device takes the place of the other.
+/// Returns whether both devices have the same target path or CDI name, so that one replaces the other.
 pub fn has_same_target(a: &Device, b: &Device) -> bool {
     let key = |device: &Device| match device.target.as_str() {
         "" => device.source.clone(),
@@ -21,7 +22,7 @@ pub fn has_same_target(a: &Device, b: &Device) -> bool {
     key(a) == key(b)
 }
 
-/// `vendor.com/class=name`
+/// Returns whether `text` has the form `vendor.com/class=name`.
 fn is_cdi_name(text: &str) -> bool {
     let is_valid_part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -32,7 +33,7 @@ fn is_cdi_name(text: &str) -> bool {
         .is_some_and(|((vendor, class), name)| [vendor, class, name].into_iter().all(is_valid_part))
 }
 
-/// Reads `SOURCE[:TARGET[:ACCESS]]` or the name of a device, as `docker run --device` has it.
+/// Parses `SOURCE[:TARGET[:ACCESS]]` or a CDI device name, like `docker run --device`.
 pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
     let invalid = || InvalidDevice(text.to_owned());
     if is_cdi_name(text) {
@@ -53,7 +54,7 @@ pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
     Ok(Device { source: source.into(), target: target.into(), access: access.into() })
 }
 
-/// A device as [`device`] reads it.
+/// Formats a device in the syntax accepted by [`parse_device`].
 pub fn format_device(device: &Device) -> String {
     if is_cdi_device(device) {
         return device.source.clone();
@@ -62,7 +63,7 @@ pub fn format_device(device: &Device) -> String {
 }
 
 impl HostAccess {
-    /// What is asked for, in words of compose files.
+    /// Returns the enabled options, named as in Compose files.
     pub fn enabled_options(&self) -> impl Iterator<Item = &'static str> {
         let options = [
             (self.privileged, "privileged"),
@@ -75,12 +76,12 @@ impl HostAccess {
 }
 
 impl ContainerSpec {
-    /// What the container is to have of its node, in words. Empty for nearly all.
+    /// Returns the names of the enabled host access options. Empty for most containers.
     pub fn host_access_options(&self) -> Vec<&'static str> {
         self.host_access.iter().flat_map(HostAccess::enabled_options).collect()
     }
 
-    /// Changes what the container is to have of its node.
+    /// Modifies the host access settings, and unsets them if the result equals the default.
     pub fn edit_host_access(&mut self, edit: impl FnOnce(&mut HostAccess)) {
         let mut access = self.host_access.take().unwrap_or_default();
         edit(&mut access);

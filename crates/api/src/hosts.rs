@@ -1,16 +1,16 @@
-//! Lines that users add to a container's hosts file: `IP NAME…`.
+//! Extra entries for a container's hosts file, in the form `IP NAME…`.
 
 use std::net::IpAddr;
 
-/// Stands for the address of the node that the task runs on.
+/// Placeholder for the address of the task's node.
 pub const GATEWAY: &str = "host-gateway";
 
-/// Whether a text is an address, or stands for one.
+/// Returns whether `text` is an IP address or [`GATEWAY`].
 pub fn is_address(text: &str) -> bool {
     text == GATEWAY || text.parse::<IpAddr>().is_ok()
 }
 
-/// Whether a text is a line: an address, then names with a blank between them.
+/// Returns whether `line` is an address followed by one or more space-separated names.
 pub fn is_valid_entry(line: &str) -> bool {
     let (address, names) = line.split_once(' ').unwrap_or_default();
     let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);

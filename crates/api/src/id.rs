@@ -1,36 +1,36 @@
-//! Identifiers: 25 characters of base 36 for 128 random bits, zero-padded, as Swarm's users know them.
+//! Object IDs in the SwarmKit format: 128 random bits encoded as 25 zero-padded base 36 digits.
 //!
-//! Randomness is passed in, so a seeded run names its objects the same way each time.
+//! The caller supplies the random number generator, so seeded runs produce the same IDs.
 
 use std::hash::Hasher;
 
 use fnv::FnvHasher;
 use rand::Rng;
 
-/// Characters of an id.
+/// Length of an ID, in characters.
 pub const ID_LEN: usize = 25;
-/// Characters of an id that tables show.
+/// Length of a truncated ID in table output.
 pub const SHORT_LEN: usize = 12;
 
 const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
-/// A new id from 128 bits of `rng`.
+/// Generates an ID from 128 bits of `rng`.
 pub fn new_id(rng: &mut impl Rng) -> String {
     let mut bytes = [0u8; 16];
     rng.fill_bytes(&mut bytes);
     base36(u128::from_be_bytes(bytes), ID_LEN)
 }
 
-/// A new id from the process's random source, for callers outside of pure code.
+/// Generates an ID with the thread-local generator. Deterministic code must use [`new_id`] instead.
 pub fn random_id() -> String {
     new_id(&mut rand::rng())
 }
 
-/// Length of the common beginning of ids from [`alike`], short enough that the first letters still differ.
+/// Length of the prefix shared by IDs from [`common_prefix_ids`]. Short enough that truncated IDs remain distinct.
 const COMMON_PREFIX_LEN: usize = 2;
 
-/// A source of random ids with a common beginning. Objects that are made together are then neighbours in maps ordered by
-/// id, so a change touches a few pages of a large tree instead of one page for each object.
+/// Returns a generator of random IDs with a common prefix. Objects created together are then adjacent in maps ordered by
+/// ID, so a batch modifies a few pages of a large tree instead of one page per object.
 pub fn common_prefix_ids() -> impl FnMut() -> String {
     let first = random_id();
     move || {
@@ -40,18 +40,18 @@ pub fn common_prefix_ids() -> impl FnMut() -> String {
     }
 }
 
-/// `value` in base 36, zero-padded to `width`.
+/// Formats `value` in base 36, zero-padded to `width`.
 pub fn base36(mut value: u128, width: usize) -> String {
     let mut digits = Vec::with_capacity(width);
     while value > 0 || digits.len() < width {
-        // The remainder is below 36, so it fits.
+        // The remainder is less than 36, so the cast is lossless.
         digits.push(ALPHABET[(value % 36) as usize]);
         value /= 36;
     }
     digits.iter().rev().map(|&b| char::from(b)).collect()
 }
 
-/// A hash of an id that is the same in every process and release, unlike those of the standard library.
+/// Hashes an ID. Unlike the standard library's hashers, the result is stable across processes and releases.
 pub fn stable_hash(id: &str) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(id.as_bytes());
@@ -65,7 +65,7 @@ pub fn container_prefix(task_id: &str) -> String {
     format!("{:016x}", stable_hash(task_id))
 }
 
-/// The part of an id that tables show.
+/// Truncates an ID for display.
 pub fn short(id: &str) -> &str {
     id.get(..SHORT_LEN).unwrap_or(id)
 }

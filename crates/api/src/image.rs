@@ -1,8 +1,8 @@
-//! Image references: `[domain/]path[:tag][@digest]`, normalised as Docker does (`redis` is
-//! `docker.io/library/redis:latest`). Grammar: the OCI distribution specification's reference grammar.
+//! Image references of the form `[domain/]path[:tag][@digest]`, following the reference grammar of the OCI distribution
+//! specification. References are normalized as in Docker: `redis` becomes `docker.io/library/redis:latest`.
 //!
-//! Parsed by hand, because Docker's messages and its short form (`familiar`) are part of what users see; the libraries for
-//! registries have neither.
+//! The parser is custom because registry client libraries provide neither Docker's error messages nor its short
+//! (`familiar`) form, both of which are user-visible.
 
 use std::fmt::{Display, Formatter};
 use std::sync::LazyLock;
@@ -11,32 +11,32 @@ use regex::Regex;
 
 const DEFAULT_DOMAIN: &str = "docker.io";
 const OFFICIAL_PREFIX: &str = "library/";
-/// Longest name (domain and path).
+/// Maximum length of the name (domain and path).
 const NAME_MAX: usize = 255;
 
-/// A normalised reference.
+/// A normalized image reference.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ImageRef {
-    /// Registry host, with port if one was given.
+    /// Registry host, including the port if specified.
     pub domain: String,
     /// Repository within the registry.
     pub path: String,
-    /// Absent only where a digest is given without one.
+    /// Tag. `None` only if the reference has a digest and no tag.
     pub tag: Option<String>,
-    /// `sha256:…`
+    /// Digest in the form `sha256:…`.
     pub digest: Option<String>,
 }
 
-/// Why a text is no image reference.
+/// Error returned for an invalid image reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageRefError {
-    /// Does not fit the grammar.
-    #[error("invalid image reference \"{0}\": want [host[:port]/]name[:tag][@sha256:digest]")]
+    /// The reference does not match the grammar.
+    #[error("invalid image reference \"{0}\": expected [host[:port]/]name[:tag][@sha256:digest]")]
     Format(String),
-    /// Upper-case letters.
+    /// The repository name contains uppercase letters.
     #[error("invalid image reference \"{0}\": repository name must be lowercase")]
     Uppercase(String),
-    /// 64 hexadecimal digits would be taken for an id.
+    /// The reference consists of 64 hexadecimal digits and is ambiguous with an image ID.
     #[error("invalid image reference \"{0}\": cannot be 64 hexadecimal characters")]
     AmbiguousWithId(String),
 }
@@ -49,12 +49,12 @@ static GRAMMAR: LazyLock<Regex> = LazyLock::new(|| {
         "^(?P<domain>{domain})/(?P<path>{component}(?:/{component})*)(?::(?P<tag>[0-9A-Za-z_]\
          [0-9A-Za-z_.-]{{0,127}}))?(?:@(?P<digest>sha256:[0-9a-f]{{64}}))?$"
     );
-    #[expect(clippy::expect_used, reason = "the pattern is a constant that the tests compile")]
-    Regex::new(&pattern).expect("a constant pattern")
+    #[expect(clippy::expect_used, reason = "the pattern is a constant covered by tests")]
+    Regex::new(&pattern).expect("regex should be valid")
 });
 
 impl ImageRef {
-    /// Parses and normalises.
+    /// Parses and normalizes an image reference.
     pub fn parse(text: &str) -> Result<Self, ImageRefError> {
         if text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(ImageRefError::AmbiguousWithId(text.into()));
@@ -86,7 +86,7 @@ impl ImageRef {
         Ok(Self { domain, path, tag, digest })
     }
 
-    /// The short form that Docker shows: without the default registry and `library/`.
+    /// Returns the short form displayed by Docker, without the default registry and `library/`.
     pub fn familiar(&self) -> String {
         let mut text = self.familiar_name();
         if let Some(tag) = &self.tag {
@@ -98,7 +98,7 @@ impl ImageRef {
         }
     }
 
-    /// Name without tag and digest, as users write it.
+    /// Returns the short name without tag or digest.
     pub fn familiar_name(&self) -> String {
         if self.domain != DEFAULT_DOMAIN {
             return format!("{}/{}", self.domain, self.path);
@@ -106,13 +106,13 @@ impl ImageRef {
         self.path.strip_prefix(OFFICIAL_PREFIX).unwrap_or(&self.path).to_owned()
     }
 
-    /// The same image, pinned to `digest`.
+    /// Returns a copy of the reference pinned to `digest`.
     pub fn pinned(&self, digest: &str) -> Self {
         Self { digest: Some(digest.to_owned()), ..self.clone() }
     }
 }
 
-/// In full: `docker.io/library/redis:latest`.
+/// Formats the fully qualified reference, such as `docker.io/library/redis:latest`.
 impl Display for ImageRef {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.domain, self.path)?;
@@ -126,7 +126,7 @@ impl Display for ImageRef {
     }
 }
 
-/// The first part is a host only if it looks like one.
+/// Splits off the registry domain. The first component is a domain only if it resembles a hostname.
 fn split_domain(text: &str) -> (&str, &str) {
     let (first, rest) = match text.split_once('/') {
         Some((first, rest))

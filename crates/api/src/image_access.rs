@@ -1,6 +1,6 @@
-//! The rule that decides which image repositories an operator may use. Pure.
+//! Policy for the image repositories that an operator may use.
 //!
-//! It classifies names only. A digest can be written after any name, so the node that runs a task enforces the result.
+//! The policy classifies names only. A digest can be appended to any name, so the node that runs a task enforces the result.
 
 use crate::generated::{ApiClient, ClientRole, ImageAccess, Service};
 use crate::image::ImageRef;

@@ -1,14 +1,15 @@
-//! In whose name a manager asks a node for its engine: a client's, who may do no more there than elsewhere.
+//! Client impersonation for engine requests that a manager forwards to a node. The request is limited to the permissions
+//! of the original client.
 
 use std::net::SocketAddr;
 
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
-/// Metadata key with the id of the client, and the address that it asks from.
+/// Metadata key that carries the client ID and source address.
 const HEADER: &str = "swarm-client";
 
-/// The client that a request is made for.
+/// Identity of the client on behalf of which a request is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Impersonation {
     pub client_id: String,
@@ -16,19 +17,19 @@ pub struct Impersonation {
 }
 
 impl Impersonation {
-    /// Says so in `request`.
+    /// Adds the client identity to the metadata of `request`.
     pub fn apply<T>(&self, request: &mut Request<T>) -> Result<(), Status> {
         let source_addr =
             self.source_addr.map(|source_addr| source_addr.to_string()).unwrap_or_default();
         let value = MetadataValue::try_from(format!("{} {source_addr}", self.client_id))
-            .map_err(|_| Status::internal("the id of a client does not fit in a header"))?;
+            .map_err(|_| Status::internal("client ID is not a valid header value"))?;
         request.metadata_mut().insert(HEADER, value);
         Ok(())
     }
 
-    /// What `request` says; `None` if it is a manager's own.
+    /// Extracts the client identity from `request`. Returns `None` for a manager's own request.
     pub fn from_request<T>(request: &Request<T>) -> Option<Self> {
-        // What cannot be read is no client's.
+        // A malformed header yields an empty ID, which matches no client.
         let text = request.metadata().get(HEADER)?.to_str().unwrap_or_default();
         let (id, source_addr) = text.split_once(' ').unwrap_or((text, ""));
         Some(Self { client_id: id.to_owned(), source_addr: source_addr.parse().ok() })

@@ -1,6 +1,5 @@
-//! Shares one message in memory between many objects. A copy costs a reference count, and writing makes a copy of its own.
-//! Tasks hold their service's template in this way (`build.rs` generates the type). On the wire and on disk it is the
-//! message itself.
+//! Copy-on-write wrapper that shares one message between many objects. Cloning only increments a reference count. Tasks
+//! use it for their service's task spec (see `build.rs`). The wire and disk encoding is that of the wrapped message.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -10,12 +9,12 @@ use prost::bytes::{Buf, BufMut};
 use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-/// An `M` that is copied only when it is changed while others share it.
+/// A shared `M` that is cloned on write.
 #[derive(Clone, Default)]
 pub struct Interned<M>(Arc<M>);
 
 impl<M> Interned<M> {
-    /// Whether both share one message in memory, and are not merely equal.
+    /// Returns whether both values point to the same allocation.
     pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -35,7 +34,7 @@ impl<M> Deref for Interned<M> {
     }
 }
 
-/// Makes a copy first if others share the message.
+/// Clones the message first if it is shared.
 impl<M: Clone> DerefMut for Interned<M> {
     fn deref_mut(&mut self) -> &mut M {
         Arc::make_mut(&mut self.0)

@@ -1,7 +1,7 @@
-//! Names of capabilities, process limits and signals of Linux. Managers refuse unknown ones; nodes translate them for the
-//! kernel.
+//! Names of Linux capabilities, resource limits and signals. Managers reject unknown names, and nodes convert them to
+//! kernel values.
 
-/// Names of capabilities without `CAP_`.
+/// Capability names without the `CAP_` prefix.
 const CAPABILITIES: &[&str] = &[
     "AUDIT_CONTROL",
     "AUDIT_READ",
@@ -65,31 +65,32 @@ const ULIMITS: &[&str] = &[
     "stack",
 ];
 
-/// Names of signals without `SIG`.
+/// Signal names without the `SIG` prefix.
 const SIGNALS: &[&str] = &[
     "ABRT", "ALRM", "BUS", "CHLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "KILL", "PIPE",
     "PROF", "PWR", "QUIT", "SEGV", "STKFLT", "STOP", "SYS", "TERM", "TRAP", "TSTP", "TTIN", "TTOU",
     "URG", "USR1", "USR2", "VTALRM", "WINCH", "XCPU", "XFSZ",
 ];
 
-/// Number of the last signal.
+/// Highest signal number.
 const MAX_SIGNAL: u32 = 64;
-/// Largest `n` of `RTMIN+n`.
+/// Maximum `n` in `RTMIN+n`.
 const MAX_REALTIME_OFFSET: u32 = 30;
 
-/// Whether it names a capability, or `ALL` of them; `CAP_` may be left out, and case does not matter.
+/// Returns whether `name` is a capability or `ALL`. The check is case-insensitive and the `CAP_` prefix is optional.
 pub fn is_capability(name: &str) -> bool {
     let upper = name.to_ascii_uppercase();
     let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
     bare == "ALL" || CAPABILITIES.contains(&bare)
 }
 
-/// Whether it names a limit of processes, such as `nofile`; case does not matter.
+/// Returns whether `name` is a resource limit such as `nofile`, ignoring case.
 pub fn is_ulimit(name: &str) -> bool {
     ULIMITS.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// Whether it is a signal: a number, a name with or without `SIG`, or `RTMIN+n`; case does not matter.
+/// Returns whether `text` is a signal number, a signal name or `RTMIN+n`. The check is case-insensitive and the `SIG`
+/// prefix is optional.
 pub fn is_signal(text: &str) -> bool {
     if let Ok(number) = text.parse::<u32>() {
         return (1..=MAX_SIGNAL).contains(&number);

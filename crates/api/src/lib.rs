@@ -1,7 +1,8 @@
-//! The cluster's API: the messages of `proto/`, which are stored, replicated and dispatched, and questions and rules about
-//! them (ids, ordered states, constraints, image references, ports, sizes).
+//! Cluster API types: the protobuf messages that are stored, replicated and dispatched, with their accessors and
+//! validation (IDs, task states, constraints, image references, ports, sizes).
 //!
-//! It does no I/O and decides nothing. All other crates use it; it uses none of them.
+//! This crate performs no I/O and contains no orchestration logic. All other crates depend on it, and it depends on none
+//! of them.
 #![forbid(unsafe_code)]
 
 mod error_reason;
@@ -48,7 +49,7 @@ pub mod time;
 pub mod userns;
 pub mod volume_credentials;
 
-/// Generated from `proto/`.
+/// Code generated from `proto/`.
 #[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]
 mod generated {
     tonic::include_proto!("swarm.v1");

@@ -1,42 +1,43 @@
-//! Log drivers of services. Each log is a file on the task's node, where it can be read.
+//! Log driver validation. Logs are always stored in a file on the task's node.
 
 use crate::generated::LogDriver;
 use crate::size;
 
-/// The driver that keeps no logs.
+/// Name of the driver that discards logs.
 pub const NONE: &str = "none";
-/// Accepted names of drivers. All but the last keep logs in the same way.
+/// Supported driver names. All except `none` behave identically.
 const DRIVERS: [&str; 4] = ["", "json-file", "local", NONE];
-/// Options of Docker's drivers that have no effect here.
+/// Docker log options that are accepted but ignored.
 const IGNORED_OPTIONS: [&str; 8] =
     ["tag", "labels", "labels-regex", "env", "env-regex", "compress", "mode", "max-buffer-size"];
 
-/// Why a log driver is refused.
+/// Error returned for an invalid log driver configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogDriverError {
-    /// A driver that sends logs to another system.
+    /// The driver is not supported.
     #[error(
-        "log driver {0} is not built yet: remove it, or write json-file; programs that collect \
-         logs can read them with 'service logs'"
+        "log driver {0} is not supported: remove it or use json-file; log collectors can read \
+         logs with 'service logs'"
     )]
     Driver(String),
-    /// An option that these drivers do not have.
-    #[error("unknown log option {0}: want max-size or max-file")]
+    /// The option is unknown.
+    #[error("unknown log option {0}: expected max-size or max-file")]
     Option(String),
-    /// A value that its option does not allow.
+    /// The option value is invalid.
     #[error(
-        "invalid log option {key}={value}: want a size such as 10m for max-size, a number from 1 \
+        "invalid log option {key}={value}: expected a size such as 10m for max-size, a number \
+         from 1 \
          to 1000 for max-file"
     )]
     Value {
-        /// The option.
+        /// The option name.
         key: String,
-        /// The value.
+        /// The invalid value.
         value: String,
     },
 }
 
-/// Refuses drivers and options that nodes do not have.
+/// Validates the driver name and its options.
 pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
     if !DRIVERS.contains(&driver.name.as_str()) {
         return Err(LogDriverError::Driver(driver.name.clone()));
@@ -55,7 +56,7 @@ pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
     Ok(())
 }
 
-/// The options that are accepted and change nothing.
+/// Returns the configured options that have no effect.
 pub fn ignored_options(driver: &LogDriver) -> impl Iterator<Item = &str> {
     let keys = driver.options.keys().map(String::as_str);
     keys.filter(|key| IGNORED_OPTIONS.contains(key))

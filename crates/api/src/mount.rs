@@ -1,29 +1,29 @@
-//! Mounts as users write them: `type=volume,source=data,target=/data,readonly`.
+//! Parser for `--mount` values such as `type=volume,source=data,target=/data,readonly`.
 
 use std::collections::BTreeMap;
 
 use crate::generated::Mount;
-/// The type of a mount, exported here because this module hides the generated one of the same name.
+/// Mount type, re-exported because this module shadows the generated `mount` module.
 pub use crate::generated::mount::Type;
 use crate::size;
 
-/// Label of a volume that says who may write to it.
+/// Volume label that sets the write sharing mode.
 pub const SHARING_LABEL: &str = "swarm.sharing";
-/// Its values: any number of tasks may write (the default), or one at a time.
+/// Allowed values of [`SHARING_LABEL`]: any number of writers (the default), or one writer at a time.
 pub const SHARING_MODES: [&str; 2] = ["all", "onewriter"];
 
-/// Whether the mount writes to a volume that may have one writer at a time.
+/// Returns whether `mount` is a writable mount of a `onewriter` volume.
 pub fn is_exclusive_writer(mount: &Mount) -> bool {
     let sharing = mount.volume_labels.get(SHARING_LABEL).map(String::as_str);
     mount.r#type() == Type::Volume && !mount.read_only && sharing == Some("onewriter")
 }
 
-/// Advice for volumes that use a plugin.
-const PLUGIN_HINT: &str = "volume plugins are not built: remove the driver and its options, and \
-                          the volume is the node's own; or use the local driver with type, o and \
-                          device, as for nfs or cifs";
+/// Hint shown for volumes that use a plugin.
+const PLUGIN_HINT: &str = "volume plugins are unavailable; remove the driver and its options to \
+ use a node-local \
+     volume, or use the local driver with type, o and device, as for nfs or cifs";
 
-/// Refuses volume drivers that nodes do not have.
+/// Checks that the volume driver is supported.
 pub fn check_driver(driver: &str) -> Result<(), MountError> {
     match driver {
         "" | "local" => Ok(()),
@@ -31,7 +31,7 @@ pub fn check_driver(driver: &str) -> Result<(), MountError> {
     }
 }
 
-/// Refuses options that the local driver does not have. It takes none, or those that say what to mount as the volume.
+/// Validates the options of the local volume driver. If any are set, `type` and `device` are required and `o` is optional.
 pub fn check_options(options: &BTreeMap<String, String>) -> Result<(), MountError> {
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
         return Err(MountError::VolumeOption(format!("unknown option {key}")));
@@ -44,7 +44,7 @@ pub fn check_options(options: &BTreeMap<String, String>) -> Result<(), MountErro
     Err(MountError::VolumeOption(format!("{missing} is missing")))
 }
 
-/// Refuses options of a tmpfs other than its size and mode.
+/// Validates a tmpfs option other than the size and mode.
 pub fn check_tmpfs_option(option: &str) -> Result<(), MountError> {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     let is_valid = match option.split_once('=') {
@@ -54,63 +54,63 @@ pub fn check_tmpfs_option(option: &str) -> Result<(), MountError> {
     if is_valid {
         Ok(())
     } else {
-        Err(invalid_value("tmpfs option", option, "want exec, uid=N, gid=N or nr_inodes=N"))
+        Err(invalid_value("tmpfs option", option, "expected exec, uid=N, gid=N or nr_inodes=N"))
     }
 }
 
-/// Why a text is no mount.
+/// Error returned for an invalid mount specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MountError {
-    /// A key without the value it needs.
+    /// A field is missing its required value.
     #[error("invalid field '{0}' must be a key=value pair")]
     NoValue(String),
-    /// A key that mounts do not have.
+    /// A field has an unknown key.
     #[error("unknown option '{key}' in '{field}'")]
     Unknown {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// The field it stands in.
+        /// The field that contains the key.
         field: String,
     },
-    /// A value that its key does not allow.
+    /// A field has an invalid value.
     #[error("invalid value for {key}: {value}: {allowed}")]
     Value {
-        /// The key.
+        /// The field key.
         key: String,
-        /// The value.
+        /// The invalid value.
         value: String,
-        /// What is allowed.
+        /// Description of the allowed values.
         allowed: &'static str,
     },
-    /// An option of one type with another type.
+    /// An option does not apply to the mount type.
     #[error("cannot mix '{prefix}-*' options with mount type '{kind}'")]
     Mixed {
-        /// `bind`, `volume` or `tmpfs`.
+        /// Option prefix: `bind`, `volume` or `tmpfs`.
         prefix: &'static str,
-        /// The mount's type.
+        /// The mount type.
         kind: String,
     },
-    /// No target.
+    /// The target is missing.
     #[error("target is required")]
     NoTarget,
-    /// A bind mount without source.
+    /// A bind mount has no source.
     #[error("source is required for a bind mount")]
     NoSource,
-    /// A type or option that exists elsewhere but is not built here, and what to do.
+    /// A mount type or option is not supported. The second field is a hint for the user.
     #[error("{0} is not supported: {1}")]
     Unsupported(String, &'static str),
-    /// An option of the local volume driver.
+    /// The local volume driver options are invalid.
     #[error(
-        "volume options: {0}: want type, o and device, such as type=nfs, o=addr=10.0.0.9,rw, \
+        "volume options: {0}: expected type, o and device, such as type=nfs, o=addr=10.0.0.9,rw, \
          device=:/export"
     )]
     VolumeOption(String),
-    /// A quote that begins a field and does not end with it.
-    #[error("invalid field '{0}': a quote is not closed")]
+    /// A quoted field is not terminated correctly.
+    #[error("invalid field '{0}': unterminated quote")]
     Quote(String),
 }
 
-/// Parses one value of `--mount`.
+/// Parses a `--mount` value.
 pub fn parse_csv(text: &str) -> Result<Mount, MountError> {
     let mut builder = Builder::default();
     for field in split_fields(text)? {
@@ -131,7 +131,7 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
             continue;
         };
         let unclosed = || MountError::Quote(text.to_owned());
-        // Two double quotes stand for one within the field.
+        // A doubled quote is an escaped quote.
         let masked = quoted.replace("\"\"", "\0\0");
         let end = masked.find('"').ok_or_else(unclosed)?;
         fields.push(quoted[..end].replace("\"\"", "\""));
@@ -146,7 +146,7 @@ fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
 #[derive(Default)]
 struct Builder {
     mount: Mount,
-    // Which families of options were used: bind-*, volume-*, tmpfs-*.
+    // Option prefixes encountered so far: `bind`, `volume` or `tmpfs`.
     prefixes: Vec<&'static str>,
 }
 
@@ -183,7 +183,7 @@ impl Builder {
                     "bind" => Type::Bind,
                     "tmpfs" => Type::Tmpfs,
                     other @ ("npipe" | "image" | "cluster") => {
-                        let hint = "want volume, bind or tmpfs";
+                        let hint = "expected volume, bind or tmpfs";
                         return Err(MountError::Unsupported(format!("mount type '{other}'"), hint));
                     }
                     _ => return Err(invalid_value(key, value, "must be volume, bind or tmpfs")),
@@ -193,7 +193,7 @@ impl Builder {
             "source" | "src" => self.mount.source = value.to_owned(),
             "target" | "dst" | "destination" => self.mount.target = value.to_owned(),
             "readonly" | "ro" => self.mount.read_only = parse_bool(key, value)?,
-            // `consistency` concerns Docker Desktop only; all mounts here are consistent.
+            // `consistency` applies only to Docker Desktop and is ignored.
             "consistency" => {}
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
         }
@@ -213,7 +213,7 @@ impl Builder {
                 self.mount.bind_propagation = value.to_owned();
             }
             ("propagation", "shared" | "rshared") => {
-                let hint = "want [r]private or [r]slave";
+                let hint = "expected [r]private or [r]slave";
                 return Err(MountError::Unsupported(format!("bind-propagation={value}"), hint));
             }
             ("propagation", _) => {
@@ -223,11 +223,11 @@ impl Builder {
             ("recursive", "enabled") => self.mount.bind_nonrecursive = false,
             ("recursive", "disabled") => self.mount.bind_nonrecursive = true,
             ("recursive", "writable" | "readonly") => {
-                let hint = "want enabled or disabled";
+                let hint = "expected enabled or disabled";
                 return Err(MountError::Unsupported(format!("bind-recursive={value}"), hint));
             }
             ("create-src", _) => {
-                let hint = "a node never makes the source of a bind";
+                let hint = "the bind source must already exist on the node";
                 return Err(MountError::Unsupported("bind-create-src".into(), hint));
             }
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
@@ -277,11 +277,12 @@ impl Builder {
         match option {
             "size" => {
                 self.mount.tmpfs_size_bytes = size::parse_ram(value)
-                    .map_err(|_| invalid_value(key, value, "want a size such as 64m"))?;
+                    .map_err(|_| invalid_value(key, value, "expected a size such as 64m"))?;
             }
             "mode" => {
-                self.mount.tmpfs_mode = u32::from_str_radix(value, 8)
-                    .map_err(|_| invalid_value(key, value, "want an octal mode such as 1777"))?;
+                self.mount.tmpfs_mode = u32::from_str_radix(value, 8).map_err(|_| {
+                    invalid_value(key, value, "expected an octal mode such as 1777")
+                })?;
             }
             _ => return Err(MountError::Unknown { key: key.into(), field: field.into() }),
         }

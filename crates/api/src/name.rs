@@ -1,4 +1,4 @@
-//! Rules for names, which are Docker's.
+//! Name validation. The rules match Docker's.
 
 mod random;
 
@@ -10,42 +10,42 @@ use crate::sanitize;
 
 pub use random::random;
 
-/// Why a name is refused.
+/// Error returned for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Not a DNS label.
+    /// The name is not a valid DNS label.
     #[error("name \"{0}\" must be valid as a DNS name component")]
     InvalidDnsLabel(String),
-    /// Too long for a DNS label.
+    /// The name is too long for a DNS label.
     #[error("name \"{0}\" must be 63 characters or fewer")]
     TooLong(String),
-    /// Not valid for a secret or config.
+    /// Invalid secret or config name.
     #[error(
         "invalid name \"{0}\", only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end \
          character must be [a-zA-Z0-9]"
     )]
     InvalidFileName(String),
-    /// Not valid for a node.
-    #[error("invalid hostname \"{0}\": want at most 253 bytes without control characters")]
+    /// Invalid node hostname.
+    #[error("invalid hostname \"{0}\": expected at most 253 bytes without control characters")]
     InvalidNodeHostname(String),
-    /// Not valid for a volume.
+    /// Invalid volume name.
     #[error(
         "invalid name \"{0}\", only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 2 to 255 characters"
     )]
     InvalidVolumeName(String),
-    /// Not valid for a network.
+    /// Invalid network name.
     #[error(
         "invalid name \"{0}\", only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 1 to 255 characters"
     )]
     InvalidNetworkName(String),
-    /// Not valid as a container's hostname, which is written into files and used in DNS.
-    #[error("invalid hostname \"{0}\": want 1 to 253 letters, digits, \"-\", \"_\" and \".\"")]
+    /// Invalid container hostname. The hostname is written to files and used in DNS.
+    #[error("invalid hostname \"{0}\": expected 1 to 253 letters, digits, \"-\", \"_\" and \".\"")]
     InvalidHostname(String),
 }
 
 fn regex(pattern: &str) -> Regex {
-    #[expect(clippy::expect_used, reason = "the patterns are constants that the tests compile")]
-    Regex::new(pattern).expect("a constant pattern")
+    #[expect(clippy::expect_used, reason = "the patterns are constants covered by tests")]
+    Regex::new(pattern).expect("regex should be valid")
 }
 
 static DNS: LazyLock<Regex> = LazyLock::new(|| regex("^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$"));
@@ -53,16 +53,16 @@ static FILE: LazyLock<Regex> =
     LazyLock::new(|| regex("^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$"));
 static LOCAL: LazyLock<Regex> = LazyLock::new(|| regex("^[a-zA-Z0-9][a-zA-Z0-9_.-]+$"));
 
-/// Predefined networks that every node has. Services may use them, but users cannot create or remove them, and no object
-/// stands for them.
+/// Predefined networks that exist on every node. Services can use them, but they cannot be created or removed and have
+/// no object in the store.
 pub const NODE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
 
-/// Whether it is the name of a predefined network.
+/// Returns whether `name` is a predefined network.
 pub fn is_node_network(name: &str) -> bool {
     NODE_NETWORKS.contains(&name)
 }
 
-/// A service's name becomes a DNS label: at most 63 characters.
+/// Validates a service name, which must be a DNS label of at most 63 characters.
 pub fn validate_service(name: &str) -> Result<(), NameError> {
     if !DNS.is_match(name) {
         return Err(NameError::InvalidDnsLabel(display_name(name)));
@@ -73,7 +73,7 @@ pub fn validate_service(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// A secret's or config's name becomes a file name: at most 64 characters.
+/// Validates a secret or config name, which must be a file name of at most 64 characters.
 pub fn validate_file(name: &str) -> Result<(), NameError> {
     if name.len() <= 64 && FILE.is_match(name) {
         Ok(())
@@ -82,7 +82,7 @@ pub fn validate_file(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// Checks a node's hostname. The kernel allows 64 bytes of any kind, DNS up to 253.
+/// Validates a node hostname. The kernel allows any 64 bytes, and DNS allows up to 253.
 pub fn validate_node_hostname(name: &str) -> Result<(), NameError> {
     if name.len() <= 253 && sanitize::escape_single_line(name) == name {
         return Ok(());
@@ -90,7 +90,7 @@ pub fn validate_node_hostname(name: &str) -> Result<(), NameError> {
     Err(NameError::InvalidNodeHostname(display_name(name)))
 }
 
-/// Checks a container's hostname.
+/// Validates a container hostname.
 pub fn validate_hostname(name: &str) -> Result<(), NameError> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if (1..=253).contains(&name.len()) && name.chars().all(is_allowed) {
@@ -100,14 +100,14 @@ pub fn validate_hostname(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// Shortens `name` for a message.
+/// Sanitizes and truncates `name` for use in an error message.
 fn display_name(name: &str) -> String {
     let mut sanitized = sanitize::escape_single_line(name).into_owned();
     sanitize::truncate_middle(&mut sanitized, 100);
     sanitized
 }
 
-/// A network's name: as [`local`], but one letter is enough.
+/// Validates a network name like [`validate_volume`], except that a single character is allowed.
 pub fn validate_network(name: &str) -> Result<(), NameError> {
     let is_letter = name.len() == 1 && name.chars().all(|c| c.is_ascii_alphanumeric());
     if is_letter || validate_volume(name).is_ok() {
@@ -117,7 +117,7 @@ pub fn validate_network(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// A volume's name.
+/// Validates a volume name.
 pub fn validate_volume(name: &str) -> Result<(), NameError> {
     if name.len() <= 255 && LOCAL.is_match(name) {
         Ok(())

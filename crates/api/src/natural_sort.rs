@@ -1,8 +1,8 @@
-//! Natural order: `web2` before `web10`.
+//! Natural sort order, in which `web2` precedes `web10`.
 
 use std::cmp::Ordering;
 
-/// Compares runs of digits by value and everything else by character.
+/// Compares two strings, treating sequences of digits as numbers.
 pub fn natural_cmp(a: &str, b: &str) -> Ordering {
     let (mut a, mut b) = (a, b);
     loop {
@@ -31,7 +31,7 @@ fn split_digits(text: &str) -> (&str, &str) {
 
 fn cmp_numeric(a: &str, b: &str) -> Ordering {
     let (x, y) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
-    // Without leading zeros the longer number is the larger one; then fewer zeros come first.
+    // Without leading zeros, the longer number is larger. Equal numbers are ordered by their count of leading zeros.
     (x.len(), x, a.len()).cmp(&(y.len(), y, b.len()))
 }
 

@@ -1,5 +1,5 @@
-//! Stored objects. All kinds have an id, metadata and a kind, which the store and the managers' API use through [`Stored`].
-//! The modules below answer questions about one kind each.
+//! Stored objects. The store and the control API use the [`Stored`] trait to access the ID, metadata and kind of any
+//! object. The submodules add accessors for each kind.
 
 mod client;
 mod network;
@@ -12,42 +12,42 @@ use crate::generated::{
     Task, object,
 };
 
-/// The label by which a container of a task says whose it is, as with Docker.
+/// Container label that holds the task ID. Matches Docker.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// An object as the store keeps it.
+/// An object that can be saved in the cluster store.
 pub trait Stored: Clone + PartialEq + Send + Sync + 'static {
-    /// The kind, as messages and the store name it.
+    /// Object kind used in API messages and in the store.
     const KIND: Kind;
-    /// Kind in words, for messages.
+    /// Human-readable name of the kind.
     const NOUN: &'static str;
 
-    /// Id, unique within the kind.
+    /// Returns the ID, which is unique within the kind.
     fn id(&self) -> &str;
-    /// Version and times; `None` only before the first write.
+    /// Returns the version and timestamps, or `None` before the first write.
     fn meta(&self) -> Option<&Meta>;
-    /// Version and times, for the store to write.
+    /// Returns the metadata for the store to update.
     fn meta_mut(&mut self) -> &mut Option<Meta>;
-    /// Name, unique within the kind; empty where the kind has none.
+    /// Returns the name, which is unique within the kind, or an empty string for unnamed kinds.
     fn name(&self) -> &str;
-    /// Labels of the spec.
+    /// Returns the labels from the spec.
     fn labels(&self) -> Option<&std::collections::BTreeMap<String, String>>;
-    /// Whether it was removed and is kept only for tasks that still use it. Such an object cannot be found by users, and
-    /// its name is free.
+    /// Returns whether the object was removed but is retained for tasks that still use it. Such an object is hidden from
+    /// users and its name can be reused.
     fn is_pending_delete(&self) -> bool;
-    /// Wraps it as an object of any kind.
+    /// Wraps the value in an [`Object`].
     fn into_object(self) -> Object;
-    /// Unwraps an object of this kind.
+    /// Returns the inner value if `object` is of this kind.
     fn from_object(object: &Object) -> Option<&Self>;
-    /// Like [`Self::from_object`], for changes in place.
+    /// Mutable variant of [`Self::from_object`].
     fn from_object_mut(object: &mut Object) -> Option<&mut Self>;
 
-    /// Version index of its creation: a younger object has a higher one. 0 before the first write.
+    /// Returns the version index at creation, or 0 before the first write. Newer objects have higher indexes.
     fn created_index(&self) -> u64 {
         self.meta().map_or(0, |meta| meta.created_index)
     }
 
-    /// Version index; 0 before the first write.
+    /// Returns the current version index, or 0 before the first write.
     fn version(&self) -> u64 {
         self.meta().and_then(|m| m.version).map_or(0, |v| v.index)
     }
@@ -111,7 +111,7 @@ macro_rules! impl_stored {
 
 impl_stored!(Node, Node, "node", Node, |n| n.spec.as_ref()?.annotations.as_ref());
 impl_stored!(Service, Service, "service", Service, |s| s.spec.as_ref()?.annotations.as_ref());
-// A task has no name of its own: it is named by its service and slot.
+// Tasks have no annotations; their display name is derived from the service and slot.
 impl_stored!(Task, Task, "task", Task, |_| None);
 impl_stored!(
     Network,
@@ -123,7 +123,7 @@ impl_stored!(
 );
 impl_stored!(Secret, Secret, "secret", Secret, |s| s.spec.as_ref()?.annotations.as_ref());
 impl_stored!(Config, Config, "config", Config, |c| c.spec.as_ref()?.annotations.as_ref());
-impl_stored!(AuditBatch, AuditBatch, "audit page", AuditBatch, |_| None);
+impl_stored!(AuditBatch, AuditBatch, "audit batch", AuditBatch, |_| None);
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

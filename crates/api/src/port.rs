@@ -1,64 +1,68 @@
-//! Published ports as users write them: short (`127.0.0.1:8080-8081:80-81/udp`) and long
-//! (`published=8080,target=80,mode=host`), and whether two of them conflict.
+//! Parsing and conflict detection for published ports. Supports the short syntax (`127.0.0.1:8080-8081:80-81/udp`) and
+//! the long syntax (`published=8080,target=80,mode=host`).
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
 use crate::generated::{PortConfig, Protocol, PublishMode};
 
-/// Most published ports of a service. Every node has rules for each, and every task has a list of all.
+/// Maximum number of published ports per service. Each port adds rules on every node and an entry in every task.
 pub const MAX_PER_SERVICE: usize = 1000;
 
-/// Why a text publishes no port.
+/// Error returned for an invalid port specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
-    /// Not a port or range of ports.
-    #[error("invalid port \"{0}\": want a number from 1 to 65535, or a range such as 8080-8081")]
-    Number(String),
-    /// More ports than a service may publish.
+    /// The value is not a port number or range.
     #[error(
-        "\"{0}\" are more than the {most} ports that a service may publish: on the host's network \
-         (--network host; in a stack file, an external network named host) a task has all of its \
-         node's",
+        "invalid port \"{0}\": expected a number from 1 to 65535, or a range such as 8080-8081"
+    )]
+    Number(String),
+    /// The range exceeds [`MAX_PER_SERVICE`].
+    #[error(
+        "\"{0}\" exceeds the maximum of {most} published ports per service: to expose all ports \
+         of the node, use the host network (--network host, or an external network named host \
+         in a stack file)",
         most = MAX_PER_SERVICE
     )]
     TooMany(String),
-    /// Not tcp, udp or sctp.
+    /// The protocol is not tcp, udp or sctp.
     #[error("invalid protocol \"{0}\": must be tcp, udp or sctp")]
     Protocol(String),
-    /// Ranges of different lengths.
-    #[error("invalid port ranges \"{0}\": both must be of one length, or the target one port")]
-    Ranges(String),
-    /// Not an address of a host.
-    #[error("invalid host address \"{0}\": want an IP address, such as 127.0.0.1")]
-    HostIp(String),
-    /// A key that the long form does not have.
+    /// The published and target ranges differ in length.
     #[error(
-        "invalid field \"{0}\": want published, target, protocol, mode, host_ip, name or proxy"
+        "invalid port ranges \"{0}\": the ranges must have the same length, or the target must \
+         be a single port"
+    )]
+    Ranges(String),
+    /// The host address is not an IP address.
+    #[error("invalid host address \"{0}\": expected an IP address, such as 127.0.0.1")]
+    HostIp(String),
+    /// The long syntax contains an unknown key.
+    #[error(
+        "invalid field \"{0}\": expected published, target, protocol, mode, host_ip, name or proxy"
     )]
     Field(String),
-    /// Not valid as a label of a DNS name.
-    #[error("invalid port name \"{0}\": want 1 to 62 letters, digits and '-'")]
+    /// The port name is not a valid DNS label.
+    #[error("invalid port name \"{0}\": expected 1 to 62 letters, digits and '-'")]
     Name(String),
-    /// Another version of the PROXY protocol.
-    #[error(
-        "invalid proxy \"{0}\": must be v2, the version of the PROXY protocol that tasks are told"
-    )]
+    /// The PROXY protocol version is not supported.
+    #[error("invalid proxy \"{0}\": must be v2, the only supported PROXY protocol version")]
     Proxy(String),
-    /// The long form lacks a target.
+    /// The long syntax is missing the target.
     #[error("\"{0}\": missing mandatory field 'target'")]
     NoTarget(String),
-    /// Not ingress, host or local.
+    /// The publish mode is not ingress, host or local.
     #[error("invalid publish mode value ({0}): must be 'ingress', 'host' or 'local'")]
     Mode(String),
 }
 
-/// A value of `--publish` in either form.
+/// Parses a `--publish` value in the short or long syntax.
 pub fn parse(text: &str) -> Result<Vec<PortConfig>, PortError> {
     if text.contains('=') { parse_long(text).map(|port| vec![port]) } else { parse_short(text) }
 }
 
-/// `[[address:]published[-published]:]target[-target][/protocol]`, IPv6 addresses in brackets.
+/// Parses the short syntax, `[[address:]published[-published]:]target[-target][/protocol]`. IPv6 addresses must be
+/// enclosed in brackets.
 pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = parse_protocol(protocol)?;
@@ -70,7 +74,7 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let host_ip = match address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(v6) => parse_host_ip(v6)?,
         None if address.is_empty() => String::new(),
-        // Without brackets the end of an IPv6 address cannot be told.
+        // An IPv6 address without brackets is ambiguous.
         None if address.contains(':') => return Err(PortError::HostIp(address.to_owned())),
         None => parse_host_ip(address)?,
     };
@@ -100,6 +104,7 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     }
 }
 
+/// Parses the long syntax:
 /// `published=8080,target=80,protocol=tcp,mode=ingress|host|local,host_ip=…,name=http,proxy=v2`
 pub fn parse_long(text: &str) -> Result<PortConfig, PortError> {
     let mut port = PortConfig::default();
@@ -125,7 +130,7 @@ pub fn parse_long(text: &str) -> Result<PortConfig, PortError> {
     Ok(port)
 }
 
-/// The published ports of the long form in stack files, which may be a range: `8080-8081`.
+/// Parses the `published` field of a stack file, which may be a range such as `8080-8081`.
 pub fn parse_published(text: &str) -> Result<RangeInclusive<u16>, PortError> {
     let (first, last) = parse_range(text).map_err(|_| PortError::Number(text.to_owned()))?;
     if usize::from(last - first) >= MAX_PER_SERVICE {
@@ -134,7 +139,7 @@ pub fn parse_published(text: &str) -> Result<RangeInclusive<u16>, PortError> {
     Ok(first..=last)
 }
 
-/// A port's name is a label in DNS, with an underscore before it.
+/// Validates a port name, which is used as a DNS label with a leading underscore.
 fn parse_name(text: &str) -> Result<String, PortError> {
     let has_valid_len = (1..=62).contains(&text.len());
     if has_valid_len && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
@@ -144,7 +149,7 @@ fn parse_name(text: &str) -> Result<String, PortError> {
     }
 }
 
-/// As it is stored: empty for all addresses.
+/// Parses and normalizes a host address. `0.0.0.0` is stored as an empty string.
 fn parse_host_ip(text: &str) -> Result<String, PortError> {
     match text.parse::<IpAddr>() {
         Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ok(String::new()),
@@ -154,13 +159,13 @@ fn parse_host_ip(text: &str) -> Result<String, PortError> {
 }
 
 impl PortConfig {
-    /// Whether it is published on every node, not only on those with a task.
+    /// Returns whether the port is published on every node, including nodes without a task.
     pub fn is_ingress(&self) -> bool {
         self.mode() == PublishMode::Ingress
     }
 }
 
-/// Whether the allocated `port` is the one that `asked` left without a number.
+/// Returns whether `port` is the dynamic allocation for `requested`.
 pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
     port.published != 0
         && (&port.name, port.protocol, port.target, port.mode, &port.host_ip)
@@ -173,20 +178,21 @@ pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
             )
 }
 
-/// Whether two ports conflict on one host: the same number, the same protocol, and an address in common. A port in ingress
-/// mode and one in host mode need different numbers on all addresses.
+/// Returns whether two ports conflict on a single host: they have the same number and protocol and share an address. An
+/// ingress port and a host-mode port conflict regardless of their addresses.
 pub fn conflicts_on_host(a: &PortConfig, b: &PortConfig) -> bool {
     let any_address = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
     (a.published, a.protocol) == (b.published, b.protocol)
         && (any_address || a.host_ip == b.host_ip)
 }
 
-/// Whether two services cannot both publish these ports. In host mode they can: the scheduler places them on different nodes.
+/// Returns whether two services cannot both publish these ports. Two host-mode ports never conflict in the cluster,
+/// because the scheduler assigns their tasks to different nodes.
 pub fn conflicts_in_cluster(a: &PortConfig, b: &PortConfig) -> bool {
     conflicts_on_host(a, b) && (a.is_ingress() || b.is_ingress())
 }
 
-/// The publish mode as users write it.
+/// Returns the user-facing name of the publish mode.
 pub fn mode_name(port: &PortConfig) -> &'static str {
     match port.mode() {
         PublishMode::Ingress if port.local => "local",
@@ -195,7 +201,7 @@ pub fn mode_name(port: &PortConfig) -> &'static str {
     }
 }
 
-/// `tcp`, `udp` or `sctp`, in any case.
+/// Parses `tcp`, `udp` or `sctp`, ignoring case.
 pub fn parse_protocol(text: &str) -> Result<Protocol, PortError> {
     match text.to_ascii_lowercase().as_str() {
         "tcp" => Ok(Protocol::Tcp),
@@ -205,7 +211,7 @@ pub fn parse_protocol(text: &str) -> Result<Protocol, PortError> {
     }
 }
 
-/// `ingress` or `host`.
+/// Parses `ingress` or `host`.
 pub fn parse_mode(text: &str) -> Result<PublishMode, PortError> {
     match text {
         "ingress" => Ok(PublishMode::Ingress),
@@ -214,7 +220,7 @@ pub fn parse_mode(text: &str) -> Result<PublishMode, PortError> {
     }
 }
 
-/// The protocol's name in lower case.
+/// Returns the lowercase protocol name.
 pub fn protocol_name(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "tcp",
@@ -270,7 +276,7 @@ mod tests {
             assert_eq!(parse_short(text), Err(PortError::TooMany(text.into())));
         }
         let message = PortError::TooMany("10000-20000".into()).to_string();
-        assert!(message.contains("--network host"), "the way out is named: {message}");
+        assert!(message.contains("--network host"), "error should include a hint: {message}");
     }
 
     #[test]

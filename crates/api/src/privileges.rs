@@ -1,5 +1,5 @@
-//! Security options as users write them for containers: `no-new-privileges`, `seccomp=…` and
-//! `apparmor=…`, with a colon or an equals sign. The commands and compose files have them alike.
+//! Container security options: `no-new-privileges`, `seccomp=…` and `apparmor=…`. The separator is a colon or an equals
+//! sign. The CLI and Compose files use the same syntax.
 
 use std::io;
 
@@ -7,33 +7,35 @@ use crate::app_armor_options::Mode as AppArmorMode;
 use crate::seccomp_options::Mode as SeccompMode;
 use crate::{AppArmorOptions, Privileges, SeccompOptions};
 
-/// Largest system call filter, in bytes: Docker's own, with all its comments, has a third of it.
+/// Maximum size of a seccomp profile, in bytes. Docker's default profile, including comments, is about a third of this size.
 pub const MAX_SECCOMP_PROFILE: u64 = 64 << 10;
-/// Longest name of an AppArmor profile, in bytes.
+/// Maximum length of an AppArmor profile name, in bytes.
 const MAX_NAME: usize = 255;
 
-/// What is wrong with an option.
+/// Error returned for an invalid security option.
 #[derive(Debug, thiserror::Error)]
 pub enum PrivilegesError {
-    #[error("unknown security option \"{0}\": want no-new-privileges, seccomp=… or apparmor=…")]
+    #[error("unknown security option \"{0}\": expected no-new-privileges, seccomp=… or apparmor=…")]
     Unknown(String),
-    #[error("security option {0} is not built")]
+    #[error("security option {0} is not supported")]
     Unsupported(String),
-    #[error("security option {option}: {value:?} is neither true nor false")]
+    #[error("security option {option}: invalid value {value:?}: expected true or false")]
     NotBoolean { option: &'static str, value: String },
-    #[error("security option {0} needs a value")]
+    #[error("security option {0} requires a value")]
     NoValue(String),
-    #[error("cannot read the seccomp profile {path}: {source}")]
+    #[error("failed to read seccomp profile {path}: {source}")]
     Unreadable { path: String, source: io::Error },
     #[error("seccomp profile: {0}")]
     InvalidProfile(String),
-    #[error("invalid AppArmor profile {0:?}: want a name of 1 to 255 letters without line breaks")]
+    #[error(
+        "invalid AppArmor profile {0:?}: expected a name of 1 to 255 bytes without control \
+         characters"
+    )]
     InvalidName(String),
 }
 
 impl Privileges {
-    /// Sets one option; a later one overrides an earlier one of its kind. `read` returns the text of a file with a seccomp
-    /// profile.
+    /// Applies a security option, overriding any earlier option of the same kind. `read` loads a seccomp profile from a path.
     pub fn set(
         &mut self,
         option: &str,
@@ -59,7 +61,7 @@ impl Privileges {
         self.check()
     }
 
-    /// Checks as much as can be checked without a node.
+    /// Performs the validation that does not depend on the node.
     pub fn check(&self) -> Result<(), PrivilegesError> {
         if let Some(seccomp) = &self.seccomp {
             check_seccomp(seccomp).map_err(PrivilegesError::InvalidProfile)?;
@@ -123,15 +125,13 @@ fn check_seccomp(options: &SeccompOptions) -> Result<(), String> {
     }
     let size = options.profile.len() as u64;
     if size > MAX_SECCOMP_PROFILE {
-        return Err(format!(
-            "{size} bytes are too many: at most {MAX_SECCOMP_PROFILE} are allowed"
-        ));
+        return Err(format!("size of {size} bytes exceeds the maximum of {MAX_SECCOMP_PROFILE}"));
     }
     let profile: serde_json::Value =
         serde_json::from_str(&options.profile).map_err(|error| error.to_string())?;
     match profile.get("defaultAction").and_then(serde_json::Value::as_str) {
         Some(_) => Ok(()),
-        None => Err("defaultAction is missing: want a profile in Docker's format".to_owned()),
+        None => Err("defaultAction is missing: expected a profile in Docker's format".to_owned()),
     }
 }
 
@@ -170,22 +170,23 @@ mod tests {
         for (option, expected) in [
             (
                 "nnp",
-                "unknown security option \"nnp\": want no-new-privileges, seccomp=… or apparmor=…",
+                "unknown security option \"nnp\": expected no-new-privileges, seccomp=… or \
+                 apparmor=…",
             ),
-            ("label=disable", "security option label is not built"),
+            ("label=disable", "security option label is not supported"),
             (
                 "no-new-privileges=1",
-                "security option no-new-privileges: \"1\" is neither true nor false",
+                "security option no-new-privileges: invalid value \"1\": expected true or false",
             ),
-            ("seccomp", "security option seccomp needs a value"),
-            ("seccomp=no.json", "cannot read the seccomp profile no.json: entity not found"),
+            ("seccomp", "security option seccomp requires a value"),
+            ("seccomp=no.json", "failed to read seccomp profile no.json: entity not found"),
             (
                 "seccomp=large.json",
-                "seccomp profile: 70000 bytes are too many: at most 65536 are allowed",
+                "seccomp profile: size of 70000 bytes exceeds the maximum of 65536",
             ),
             (
                 "seccomp=other.json",
-                "seccomp profile: defaultAction is missing: want a profile in Docker's format",
+                "seccomp profile: defaultAction is missing: expected a profile in Docker's format",
             ),
         ] {
             assert_eq!(set(&[option]).unwrap_err(), expected);

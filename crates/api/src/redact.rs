@@ -1,4 +1,4 @@
-//! `Debug` for messages with secrets: it shows their names and ids, never the secrets.
+//! Custom `Debug` implementations for messages that contain secrets. They print names and IDs and omit the secret values.
 
 use std::fmt::{Debug, Formatter, Result};
 
@@ -21,7 +21,7 @@ impl Debug for SecretSpec {
 
 impl Debug for EngineChunk {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.debug_struct("EngineBytes")
+        f.debug_struct("EngineChunk")
             .field("node", &self.node)
             .field("bytes", &self.data.len())
             .finish()

@@ -1,16 +1,16 @@
-//! Reads that any manager may answer from its own copy of the state, for clients that ask often and accept slightly old
-//! answers. Changes that were made through the same manager are always visible.
+//! Replica reads, which any manager may serve from its local copy of the state. Intended for clients that poll
+//! frequently and tolerate slightly stale data. Writes sent through the same manager are always visible.
 
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-/// Metadata key with which a client allows such an answer.
+/// Metadata key with which a client opts in to replica reads.
 pub const HEADER: &str = "swarm-replica-read";
 
-/// Metadata key with which the leader tells the lowest store version that its answer reflects.
+/// Metadata key in which the leader reports the minimum store version reflected in its response.
 pub const VERSION: &str = "swarm-store-version";
 
-/// Allows it for `request`. Calls that change something, and those that only the leader can answer, still go to the leader.
+/// Allows a replica read for `request`. Writes and leader-only calls are still forwarded to the leader.
 pub fn allow<T>(request: &mut Request<T>) {
     request.metadata_mut().insert(HEADER, MetadataValue::from_static("true"));
 }

@@ -1,29 +1,31 @@
-//! Resources as users write them: CPUs, and generic resources of nodes (`gpu=2`).
+//! Parsing of CPU amounts and generic node resources such as `gpu=2`.
 
 use crate::generated::GenericResource;
 
-/// Why a text is no amount of a resource.
+/// Error returned for an invalid resource specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceError {
-    /// Not a number of CPUs.
-    #[error("invalid number of cpus \"{0}\": want a number such as 0.5, with at most 9 decimals")]
+    /// Invalid number of CPUs.
+    #[error(
+        "invalid number of cpus \"{0}\": expected a number such as 0.5, with at most 9 decimals"
+    )]
     Cpus(String),
-    /// A resource that a node advertises.
+    /// Invalid generic resource advertised by a node.
     #[error("invalid generic resource {kind}={value}: {reason}")]
     Advertised {
-        /// Which kind.
+        /// The resource kind.
         kind: String,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What is wrong.
+        /// Description of the problem.
         reason: &'static str,
     },
-    /// Not KIND=N.
-    #[error("invalid generic resource \"{0}\": want KIND=NUMBER, such as gpu=2")]
+    /// A requested generic resource is not of the form `KIND=NEXT_ID`.
+    #[error("invalid generic resource \"{0}\": expected KIND=NUMBER, such as gpu=2")]
     Generic(String),
 }
 
-/// `1.5` as billionths of a CPU.
+/// Parses a decimal number of CPUs such as `1.5` into nano-CPUs.
 pub fn parse_cpus(text: &str) -> Result<i64, ResourceError> {
     let error = || ResourceError::Cpus(text.to_owned());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -35,7 +37,7 @@ pub fn parse_cpus(text: &str) -> Result<i64, ResourceError> {
     padded.parse().map_err(|_| error())
 }
 
-/// `KIND=N`
+/// Parses a generic resource request of the form `KIND=NEXT_ID`.
 pub fn parse_generic(text: &str) -> Result<GenericResource, ResourceError> {
     let error = || ResourceError::Generic(text.to_owned());
     let (kind, count) = text.split_once('=').ok_or_else(error)?;
@@ -46,7 +48,8 @@ pub fn parse_generic(text: &str) -> Result<GenericResource, ResourceError> {
     Ok(GenericResource { kind: kind.to_owned(), count, names: Vec::new() })
 }
 
-/// Resources that a node advertises: `ssd=3` is a number of them, `gpu=UUID1` and `gpu=UUID2` are two with names.
+/// Parses the generic resources advertised by a node. `ssd=3` is a discrete resource; `gpu=UUID1` and `gpu=UUID2` are
+/// named resources.
 pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, ResourceError> {
     let mut resources: Vec<GenericResource> = Vec::new();
     for text in entries {
@@ -54,26 +57,26 @@ pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, Reso
         let invalid =
             |reason| ResourceError::Advertised { kind: kind.into(), value: value.into(), reason };
         if kind.is_empty() || value.is_empty() || value.contains(',') {
-            return Err(invalid("want KIND=NUMBER, or KIND=NAME for each one that has a name"));
+            return Err(invalid("expected KIND=NUMBER, or one KIND=NAME per named resource"));
         }
         let existing = resources.iter_mut().find(|resource| resource.kind == kind);
         match (value.parse::<i64>(), existing) {
             (Ok(count), None) if count >= 0 => {
                 resources.push(GenericResource { kind: kind.into(), count, names: Vec::new() });
             }
-            (Ok(_), None) => return Err(invalid("a number must not be negative")),
+            (Ok(_), None) => return Err(invalid("count must not be negative")),
             (Err(_), None) => {
                 let names = vec![value.to_owned()];
                 resources.push(GenericResource { kind: kind.into(), count: 0, names });
             }
             (Ok(_), Some(_)) => {
-                return Err(invalid("a kind has one number, or names that are none"));
+                return Err(invalid("a kind can have either one count or non-numeric names"));
             }
             (Err(_), Some(existing)) if existing.names.is_empty() => {
-                return Err(invalid("the kind has a number already"));
+                return Err(invalid("the kind already has a count"));
             }
             (Err(_), Some(existing)) if existing.names.iter().any(|name| name == value) => {
-                return Err(invalid("it is named twice"));
+                return Err(invalid("duplicate name"));
             }
             (Err(_), Some(existing)) => existing.names.push(value.to_owned()),
         }
@@ -81,7 +84,7 @@ pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, Reso
     Ok(resources)
 }
 
-/// How many of its kind there are.
+/// Returns the count of a discrete resource, or the number of names of a named resource.
 pub fn amount(resource: &GenericResource) -> i64 {
     if resource.names.is_empty() {
         resource.count
@@ -90,7 +93,7 @@ pub fn amount(resource: &GenericResource) -> i64 {
     }
 }
 
-/// Whether `available` covers every kind of `wanted`.
+/// Returns whether `available` satisfies every resource in `required`.
 pub fn fits(required: &[GenericResource], available: &[GenericResource]) -> bool {
     required.iter().all(|request| {
         let total: i64 = available.iter().filter(|a| a.kind == request.kind).map(amount).sum();
@@ -125,13 +128,13 @@ mod tests {
         );
         assert_eq!((resources[1].count, resources[1].names.len()), (3, 0));
         for (invalid, reason) in [
-            (&["gpu"][..], "want KIND=NUMBER"),
-            (&["=3"], "want KIND=NUMBER"),
-            (&["gpu=A,B"], "want KIND=NUMBER"),
+            (&["gpu"][..], "expected KIND=NUMBER"),
+            (&["=3"], "expected KIND=NUMBER"),
+            (&["gpu=A,B"], "expected KIND=NUMBER"),
             (&["gpu=-1"], "must not be negative"),
-            (&["gpu=A", "gpu=2"], "has one number"),
-            (&["gpu=2", "gpu=A"], "has a number already"),
-            (&["gpu=A", "gpu=A"], "named twice"),
+            (&["gpu=A", "gpu=2"], "either one count"),
+            (&["gpu=2", "gpu=A"], "already has a count"),
+            (&["gpu=A", "gpu=A"], "duplicate name"),
         ] {
             assert!(parse(invalid).unwrap_err().contains(reason), "{invalid:?}");
         }

@@ -1,21 +1,21 @@
-//! Lists all gRPC calls and messages, read from the descriptors that the code was generated from. Tests use it to see that
-//! each call has a rule.
+//! Lists all gRPC methods and messages from the protobuf descriptors. Tests use the list to verify that every method is
+//! covered by a rule.
 
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// One call.
+/// A gRPC method.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rpc {
-    /// Name of its service, such as `Control`.
+    /// Service name, such as `Control`.
     pub service: String,
-    /// As in a request's path: `/swarm.v1.Control/GetNode`.
+    /// Request path, such as `/swarm.v1.Control/GetNode`.
     pub path: String,
 }
 
-/// All calls of all services, in the order of the files.
+/// Returns the methods of all services, in file order.
 pub fn all() -> Vec<Rpc> {
     let mut calls = Vec::new();
     for file in files().file {
@@ -29,14 +29,14 @@ pub fn all() -> Vec<Rpc> {
     calls
 }
 
-/// All messages of `proto/`.
+/// Returns the descriptors of all messages defined in `proto/`.
 pub fn messages() -> Vec<DescriptorProto> {
     let swarm_files = files().file.into_iter().filter(|f| f.package().starts_with("swarm."));
     swarm_files.flat_map(|f| f.message_type).collect()
 }
 
 fn files() -> FileDescriptorSet {
-    // The build script wrote these descriptors from compiled files, so they can always be read.
+    // The build script generates the descriptors, so decoding cannot fail.
     FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default()
 }
 

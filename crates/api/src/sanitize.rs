@@ -1,14 +1,14 @@
-//! Makes text from images, containers and registries safe to store and to print: it is shortened, and control characters
-//! are escaped.
+//! Truncation and escaping of untrusted text from images, containers and registries, so that it is safe to store and print.
 
 use std::borrow::Cow;
 
-/// Longest message that is stored for a task, in bytes: a few sentences.
+/// Maximum length of a stored task message, in bytes.
 pub const MAX_MESSAGE_LEN: usize = 1024;
-/// Replaces the part that was left out.
+/// Marker for the omitted part of a truncated string.
 const ELLIPSIS: &str = " … ";
 
-/// Shortens `text` to at most `max` bytes. Its beginning and its end stay: errors say last what was wrong.
+/// Truncates `text` to at most `max` bytes by removing the middle. The tail is preserved because error messages put the
+/// root cause last.
 pub fn truncate_middle(text: &mut String, max: usize) {
     if text.len() <= max {
         return;
@@ -19,14 +19,14 @@ pub fn truncate_middle(text: &mut String, max: usize) {
     *text = format!("{}{ELLIPSIS}{}", &text[..head], &text[tail..]);
 }
 
-/// Formats an error for an API response, shortened to [`crate::limits::ERROR_BYTES`].
+/// Formats an error for an API response, truncated to [`crate::limits::ERROR_BYTES`].
 pub fn error_message(error: &impl std::fmt::Display) -> String {
     let mut message = error.to_string();
     truncate_middle(&mut message, crate::limits::ERROR_BYTES);
     message
 }
 
-/// Escapes control characters, which a terminal would obey. Line ends and tabs stay.
+/// Escapes control characters that a terminal would interpret. Newlines and tabs are preserved.
 pub fn escape_control(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
@@ -38,7 +38,7 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Escapes line ends and tabs too, for a cell of a table.
+/// Like [`escape_control`], but also escapes newlines and tabs, for use in table cells.
 pub fn escape_single_line(text: &str) -> Cow<'_, str> {
     if text.contains(['\n', '\t']) {
         Cow::Owned(escape_control(text).replace('\n', "\\n").replace('\t', "\\t"))
@@ -47,8 +47,8 @@ pub fn escape_single_line(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Whether a terminal would obey the character: control characters, and those that change the direction of text, with which
-/// a line can look like another one.
+/// Returns whether `ch` is a control character other than newline and tab, or a bidirectional formatting character,
+/// which could be used to spoof output.
 fn needs_escape(ch: char) -> bool {
     let is_bidi_control = matches!(
         ch,

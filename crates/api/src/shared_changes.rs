@@ -1,11 +1,11 @@
-//! Changes that many nodes get at the same time: the dispatcher encodes them once, and each agent decodes them.
+//! Assignment changes sent to many nodes. The dispatcher encodes them once and each agent decodes them.
 
 use prost::{DecodeError, Message};
 
 use crate::generated::AssignmentsMessage;
 
 impl AssignmentsMessage {
-    /// Decodes the shared changes into `changes`, in their order.
+    /// Decodes the shared changes and prepends them to `changes`, preserving their order.
     pub fn unpack(mut self) -> Result<Self, DecodeError> {
         let shared = AssignmentsMessage::decode(std::mem::take(&mut self.shared_changes))?;
         let node_changes = std::mem::replace(&mut self.changes, shared.changes);

@@ -1,20 +1,20 @@
-//! Sizes in bytes as users write and read them, by Docker's rules: `64m` is a multiple of 2^20, and tables may show
-//! multiples of 10^3.
+//! Parsing and formatting of byte sizes, following Docker: input units are binary (`64m` is 64 MiB), and output units
+//! are binary or decimal.
 
-/// Why a text is no size.
+/// Error returned for an invalid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid size \"{0}\": want bytes or a number with b, k, m, g, t or p, such as 512m")]
+#[error("invalid size \"{0}\": expected bytes or a number with b, k, m, g, t or p, such as 512m")]
 pub struct SizeError(String);
 
 const UNITS: &str = "kmgtp";
 
-/// Bytes of `text`, units being powers of 1024: `64m`, `1.5GiB`, `64 MB`.
+/// Parses a size such as `64m`, `1.5GiB` or `64 MB` into bytes. All units are powers of 1024.
 pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
     let error = || SizeError(text.to_owned());
     let is_number = |c: char| c.is_ascii_digit() || c == '.' || c == ' ';
     let last = text.rfind(is_number).ok_or_else(error)?;
     let (number, suffix) = (&text[..=last], &text[last + 1..]);
-    // One space may stand between number and unit.
+    // A single space is allowed between the number and the unit.
     let number = number.strip_suffix(' ').unwrap_or(number);
     let number: f64 = number.parse().map_err(|_| error())?;
     if number < 0.0 {
@@ -33,12 +33,12 @@ pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
     Ok((number * 1024f64.powi(scale as i32 + 1)) as i64)
 }
 
-/// Formats with binary units and four digits: `2MiB`.
+/// Formats a size with binary units and four significant digits, such as `2MiB`.
 pub fn format_binary(bytes: u64) -> String {
     format_scaled(bytes, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
 }
 
-/// Formats with decimal units and three digits: `1.05MB`.
+/// Formats a size with decimal units and three significant digits, such as `1.05MB`.
 pub fn format_decimal(bytes: u64) -> String {
     format_scaled(bytes, 1000.0, &["B", "kB", "MB", "GB", "TB", "PB", "EB"], 3)
 }
@@ -53,7 +53,7 @@ fn format_scaled(bytes: u64, base: f64, units: &[&str], digits: usize) -> String
     format!("{}{}", format_significant(value, digits), units[unit])
 }
 
-/// As C's `%.Ng`: N significant digits without trailing zeros.
+/// Formats `value` with `digits` significant digits and no trailing zeros, like C's `%.Ng`.
 fn format_significant(value: f64, digits: usize) -> String {
     let exponential = format!("{:.*e}", digits - 1, value);
     let exponent: i32 = exponential.rsplit('e').next().and_then(|e| e.parse().ok()).unwrap_or(0);

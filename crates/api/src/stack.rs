@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use crate::generated::Annotations;
 
-/// Names the stack.
+/// Label that holds the stack name.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// Marks the service and secrets of the cluster registry, which are system objects.
 pub const REGISTRY_LABEL: &str = "swarm.registry";
 /// Name of the cluster registry's service and default volume. Its secrets are `registry.*`.
 pub const REGISTRY_NAME: &str = "registry";
 
-/// The stack that an object belongs to; empty if it belongs to none.
+/// Returns the name of the object's stack, or an empty string if the object is not in a stack.
 pub fn namespace(annotations: Option<&Annotations>) -> &str {
     let stack = annotations.and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL));
     stack.map_or("", String::as_str)

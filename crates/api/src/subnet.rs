@@ -1,4 +1,4 @@
-//! Subnets of networks: which ones a network has, and how its IPv6 addresses follow from the IPv4 ones.
+//! Network subnets, and derivation of IPv6 addresses from IPv4 addresses.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,60 +6,60 @@ use ipnet::{Ipv4Net, Ipv6Net};
 
 use crate::generated::Network;
 
-/// Longest prefix of an IPv6 subnet: what is left holds an IPv4 address.
+/// Maximum prefix length of an IPv6 subnet. The remaining 32 bits hold an IPv4 address.
 pub const MAX_IPV6_PREFIX_LEN: u8 = 96;
 
-/// The IPv6 address in `subnet` that belongs to an IPv4 `address` of the same network. So IPv6 addresses need no
-/// allocation, and are as unique as IPv4 ones.
+/// Returns the IPv6 address in `subnet` that embeds the IPv4 `address`. Derived addresses need no allocation and are
+/// unique because the IPv4 addresses are.
 pub fn derive_ipv6(subnet: Ipv6Net, address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(subnet.network().to_bits() | u128::from(address.to_bits()))
 }
 
-/// The IPv4 address that an IPv6 address in `subnet` belongs to, if there is one.
+/// Returns the IPv4 address embedded in an IPv6 `address` of `subnet`, if any.
 pub fn embedded_ipv4(subnet: Ipv6Net, address: Ipv6Addr) -> Option<Ipv4Addr> {
     let rest = address.to_bits().checked_sub(subnet.network().to_bits())?;
     u32::try_from(rest).ok().map(Ipv4Addr::from_bits)
 }
 
-/// Private addresses (RFC 1918).
+/// Private address ranges (RFC 1918).
 const PRIVATE: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// Whether a host's route covers a whole range of private addresses, as routes to a VPN often do. Like a default route it
-/// does not mean that these addresses are in use.
+/// Returns whether a host route covers an entire private range, as VPN routes often do. Like a default route, it does
+/// not indicate that the addresses are in use.
 pub fn is_catch_all(route: &Ipv4Net) -> bool {
     PRIVATE.iter().any(|range| route.contains(range))
 }
 
-/// Whether two subnets have an address in common.
+/// Returns whether two subnets overlap.
 pub fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
     a.contains(b) || b.contains(a)
 }
 
 impl Network {
-    /// Its IPv4 subnets as allocated, the gateway's first; none before that.
+    /// Returns the allocated IPv4 subnets, starting with the gateway's subnet. Empty before allocation.
     pub fn subnets(&self) -> Vec<Ipv4Net> {
         let all = std::iter::once(&self.subnet).chain(&self.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// Its IPv4 subnets as the user set them, the gateway's first; none if the cluster chooses.
+    /// Returns the IPv4 subnets from the spec, starting with the gateway's subnet. Empty if subnets are allocated automatically.
     pub fn configured_subnets(&self) -> Vec<Ipv4Net> {
         let ipam = self.spec.as_ref().map_or(&[][..], |s| &s.ipam);
         ipam.iter().filter_map(|config| config.subnet.parse().ok()).collect()
     }
 
-    /// Its allocated subnets, or those that the user set.
+    /// Returns the allocated subnets followed by the configured subnets.
     pub fn claimed_subnets(&self) -> Vec<Ipv4Net> {
         let mut all = self.subnets();
         all.extend(self.configured_subnets());
         all
     }
 
-    /// Its IPv6 subnet as allocated, if it has one.
+    /// Returns the allocated IPv6 subnet, if any.
     pub fn ipv6_subnet(&self) -> Option<Ipv6Net> {
         self.subnet6.parse().ok()
     }

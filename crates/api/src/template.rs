@@ -1,12 +1,12 @@
-//! Templates in a service's environment values, hostname and mounts, and in configs and secrets that say so:
-//! `{{.Task.Slot}}`, `{{index .Service.Labels "k"}}`, `{{if eq .Node.Hostname "a"}}…{{end}}`. Managers check them when
-//! a service is made; the agent fills them in for each task.
+//! Go-style templates in environment values, hostnames, mounts, and templated configs and secrets: `{{.Task.Slot}}`,
+//! `{{index .Service.Labels "k"}}`, `{{if eq .Node.Hostname "a"}}…{{end}}`. Managers validate templates when a service
+//! is created, and the agent expands them for each task.
 //!
-//! The part of Go's text/template that such values need: look-ups, texts, conditions, comparisons. What is for another
-//! program is written as a text: `{{"{{ .Extension }}"}}`.
+//! This module implements a subset of Go's `text/template`: lookups, string literals, conditions and comparisons. A
+//! placeholder intended for another application is escaped as a string literal: `{{"{{ .Extension }}"}}`.
 //!
-//! Templates are untrusted input that the daemon evaluates. The parser limits their size, and all templates of a task share the
-//! budget of one [`Expander`].
+//! Templates are untrusted input that the daemon evaluates. The parser limits their size, and all templates of a task
+//! share the budget of one [`Expander`].
 
 mod eval;
 mod parse;
@@ -18,14 +18,14 @@ use std::collections::BTreeMap;
 use self::eval::Evaluation;
 use self::syntax::Template;
 
-/// The driver that configs and secrets name which are templates.
+/// Template driver name of templated configs and secrets.
 pub const DRIVER: &str = "golang";
 /// Bytes that the placeholders of one task may read, compare and print in total.
 const TASK_BUDGET: usize = 4 << 20;
 /// The share of that budget for the hostname, which managers also expand for every task.
 const HOSTNAME_BUDGET: usize = 64 << 10;
 
-/// Values of the placeholders.
+/// Values available to template placeholders.
 #[derive(Debug, Clone, Default)]
 pub struct Context {
     /// `.Service.ID`
@@ -38,7 +38,7 @@ pub struct Context {
     pub task_id: String,
     /// `.Task.Name`
     pub task_name: String,
-    /// `.Task.Slot`: the slot, or the node's id for a global service.
+    /// `.Task.Slot`: the slot number, or the node ID for a global service.
     pub task_slot: String,
     /// `.Node.ID`
     pub node_id: String,
@@ -50,46 +50,46 @@ pub struct Context {
     pub architecture: String,
 }
 
-/// Additional functions of templates in configs and secrets.
+/// Data source of a lookup function. Lookups are available only in configs and secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Source {
-    /// `{{env "NAME"}}`: a variable of the container.
+    /// `{{env "NAME"}}`: an environment variable of the container.
     Env,
-    /// `{{secret "target"}}`: the content of the service's secret that has this target.
+    /// `{{secret "target"}}`: the data of the service's secret with this target.
     Secret,
-    /// `{{config "target"}}`: the same of a config.
+    /// `{{config "target"}}`: the data of the service's config with this target.
     Config,
 }
 
-/// Why a template cannot be filled in.
+/// Error returned when a template cannot be parsed or expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// A `{{` without its `}}`.
-    #[error("a placeholder {{{{ is not closed: write {{{{\"{{{{\"}}}} for the text {{{{")]
+    /// A `{{` has no matching `}}`.
+    #[error("placeholder {{{{ is not closed: write {{{{\"{{{{\"}}}} for a literal {{{{")]
     Unclosed,
-    /// Not a placeholder that exists.
+    /// The placeholder is unknown.
     #[error(
-        "unknown placeholder {{{{{0}}}}}: want .Service.ID, .Service.Name, .Service.Labels, \
+        "unknown placeholder {{{{{0}}}}}: expected .Service.ID, .Service.Name, .Service.Labels, \
          .Node.ID, .Node.Hostname, .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, \
-         .Task.Name or .Task.Slot; if another program is to read it, write {hint}",
+         .Task.Name or .Task.Slot; to keep it as literal text, write {hint}",
         hint = escaped(.0)
     )]
     Unknown(String),
-    /// An action that Go's templates have and these do not.
+    /// The template uses a Go template action that is not supported.
     #[error(
-        "{{{{{0}}}}} is not built: want if, else and end; if another program is to read it, write \
-         {hint}",
+        "{{{{{0}}}}} is not supported: expected if, else or end; to keep it as literal text, \
+         write {hint}",
         hint = escaped(.0)
     )]
     Unsupported(String),
-    /// `{{if}}` without `{{end}}` or the other way round.
+    /// `{{if}}` and `{{end}}` are unbalanced or nested too deeply.
     #[error("{0}")]
     Unbalanced(&'static str),
-    /// A secret or config that the service does not have.
+    /// The service does not reference the secret or config.
     #[error("the service has no {0}")]
     NotFound(String),
-    /// Data that is no UTF-8.
-    #[error("it is not UTF-8 text")]
+    /// The data is not valid UTF-8.
+    #[error("data is not valid UTF-8")]
     InvalidUtf8,
     /// The templates exceed their budget, in bytes.
     #[error("the templates of the task exceed their limit of {0} bytes of substituted values")]
@@ -97,14 +97,14 @@ pub enum TemplateError {
     /// The template exceeds a limit of the parser.
     #[error("the template is too complex: {scope} can have at most {max} tokens")]
     TooComplex {
-        /// The part that is limited.
+        /// The construct that exceeds the limit.
         scope: &'static str,
-        /// The limit.
+        /// Maximum number of tokens.
         max: usize,
     },
 }
 
-/// How to write a placeholder that must not be filled in.
+/// Returns the escaped form of a placeholder, which expands to the placeholder itself.
 fn escaped(action: &str) -> String {
     let quote = if action.contains('"') { '`' } else { '"' };
     format!("{{{{{quote}{{{{{action}}}}}{quote}}}}}")
@@ -166,18 +166,17 @@ impl<'a> Expander<'a> {
     }
 }
 
-/// Whether `template` can be filled in, whatever the context is.
+/// Validates the syntax of a value template.
 pub fn check(template: &str) -> Result<(), TemplateError> {
     parse::value(template).map(drop)
 }
 
-/// `template` with an `x` for each placeholder, to check a name before its placeholders are filled in.
+/// Replaces each placeholder with `x`, so that a name can be validated before expansion.
 pub fn mask_placeholders(template: &str) -> Result<String, TemplateError> {
     parse::value(template).map(|template| template.mask_placeholders())
 }
 
-/// Whether the data of a config or secret is a valid template. Whether the service has all secrets that it names is not
-/// checked.
+/// Validates the data of a templated config or secret. Does not check that the referenced secrets exist.
 pub fn check_data(data: &[u8]) -> Result<(), TemplateError> {
     let text = std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8)?;
     parse::file(text).map(drop)
@@ -242,8 +241,8 @@ mod tests {
             ("{{ .Extension }}", "write {{\"{{.Extension}}\"}}"),
             ("{{env \"X\"}}", "write {{`{{env \"X\"}}`}}"),
             ("{{if .Node.ID}}{{.Nope}}{{end}}", "unknown placeholder {{.Nope}}"),
-            ("{{range .Items}}x{{end}}", "{{range .Items}} is not built"),
-            ("{{$x := 1}}", "is not built"),
+            ("{{range .Items}}x{{end}}", "{{range .Items}} is not supported"),
+            ("{{$x := 1}}", "is not supported"),
             ("{{}}", "unknown placeholder {{}}"),
             ("{{(.Task.Slot}}", "unknown placeholder"),
             ("{{.Task.ID", "is not closed: write {{\"{{\"}}"),

@@ -1,45 +1,45 @@
-//! Converts between protobuf's times and those of the standard library. Nothing here reads a clock.
+//! Conversions between protobuf and standard library time types. This module never reads the clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost_types::Timestamp;
 
-/// Nanoseconds since the epoch as a timestamp.
+/// Converts nanoseconds since the Unix epoch to a timestamp.
 pub fn from_nanos(nanos: i64) -> Timestamp {
     // The remainder of a division by 10^9 fits in an i32.
     let rest = nanos.rem_euclid(1_000_000_000) as i32;
     Timestamp { seconds: nanos.div_euclid(1_000_000_000), nanos: rest }
 }
 
-/// A timestamp as nanoseconds since the epoch.
+/// Converts a timestamp to nanoseconds since the Unix epoch.
 pub fn to_nanos(time: &Timestamp) -> i64 {
     time.seconds.saturating_mul(1_000_000_000).saturating_add(i64::from(time.nanos))
 }
 
-/// A wall-clock time as nanoseconds since the epoch; times before it are 0.
+/// Converts a wall-clock time to nanoseconds since the Unix epoch. Earlier times are clamped to 0.
 pub fn unix_nanos(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     nanos(since)
 }
 
-/// A duration in nanoseconds, as far as they fit.
+/// Converts a duration to nanoseconds, saturating at `i64::MAX`.
 pub fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// A wall-clock time as a timestamp.
+/// Converts a wall-clock time to a timestamp.
 pub fn timestamp(time: SystemTime) -> Timestamp {
     from_nanos(unix_nanos(time))
 }
 
-/// A protobuf duration as a standard one; negative ones are zero.
+/// Converts a protobuf duration to a [`Duration`]. Negative values are clamped to zero.
 pub fn to_std(duration: &prost_types::Duration) -> Duration {
     let seconds = u64::try_from(duration.seconds).unwrap_or(0);
     let nanos = u32::try_from(duration.nanos).unwrap_or(0);
     Duration::new(seconds, nanos)
 }
 
-/// A standard duration as a protobuf one.
+/// Converts a [`Duration`] to a protobuf duration.
 pub fn to_proto(duration: Duration) -> prost_types::Duration {
     prost_types::Duration {
         seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
@@ -47,7 +47,7 @@ pub fn to_proto(duration: Duration) -> prost_types::Duration {
     }
 }
 
-/// The duration, or `default` where none is set.
+/// Converts an optional protobuf duration, returning `default` if it is unset.
 pub fn or_default(duration: Option<&prost_types::Duration>, default: Duration) -> Duration {
     duration.map_or(default, to_std)
 }

@@ -1,9 +1,9 @@
-//! User namespaces of containers: whether a container uses the host's user ids, or ids of its own that have no rights
-//! outside. `host` and `private` are Docker's words.
+//! User namespace modes. A container either uses the host's user IDs or has a private ID range with no privileges on the
+//! host. The names `host` and `private` match Docker.
 
 use crate::{TaskSpec, Userns};
 
-/// Words that users write for each choice.
+/// User-facing names of the modes.
 const MODE_NAMES: &[(&str, Userns)] = &[
     ("host", Userns::Host),
     ("private", Userns::Private),
@@ -11,10 +11,10 @@ const MODE_NAMES: &[(&str, Userns)] = &[
     ("default", Userns::Default),
 ];
 
-/// Number of user ids in a container's own namespace: 0 to 65,535.
+/// Number of user IDs in a private user namespace: 0 to 65,535.
 const ID_COUNT: u32 = 1 << 16;
 
-/// Capabilities for things that only the host has. They have no effect in a user namespace.
+/// Capabilities that apply only to host-wide resources and have no effect in a user namespace.
 const HOST_ONLY_CAPABILITIES: &[&str] = &[
     "ALL",
     "AUDIT_CONTROL",
@@ -37,23 +37,23 @@ const HOST_ONLY_CAPABILITIES: &[&str] = &[
     "WAKE_ALARM",
 ];
 
-/// A word that names no user namespace.
+/// Error returned for an unknown user namespace mode.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid user namespace \"{0}\": want host, private, auto or default")]
+#[error("invalid user namespace \"{0}\": expected host, private, auto or default")]
 pub struct UnknownUserns(String);
 
-/// Reads `host`, `private`, `auto`, or `default` for what the cluster's settings say.
+/// Parses `host`, `private`, `auto` or `default`. The value `default` selects the cluster setting.
 pub fn parse(text: &str) -> Result<Userns, UnknownUserns> {
     let entry = MODE_NAMES.iter().find(|(name, _)| *name == text);
     entry.map(|(_, userns)| *userns).ok_or_else(|| UnknownUserns(text.to_owned()))
 }
 
-/// The word for it.
+/// Returns the user-facing name of a mode.
 pub fn as_str(userns: Userns) -> &'static str {
     MODE_NAMES.iter().find(|(_, mode)| *mode == userns).map_or("", |(name, _)| name)
 }
 
-/// The user namespace of a new task, if the cluster's default is `default`.
+/// Returns the effective mode of a new task, given the cluster's `default`.
 pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     let requested = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
     match if requested == Userns::Default { default } else { requested } {
@@ -63,35 +63,35 @@ pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     }
 }
 
-/// Why a container of this spec cannot have a user namespace on any node.
+/// Returns the reason that `spec` cannot use a private user namespace on any node, if there is one.
 pub fn incompatibility(spec: &TaskSpec) -> Option<String> {
     let container = spec.container.as_ref()?;
     if spec.networks.iter().any(|network| network.target == "host") {
-        return Some("the host's network belongs to the host's users".to_owned());
+        return Some("the host network requires the host user namespace".to_owned());
     }
     if let Some(option) = container.host_access_options().first() {
-        return Some(format!("{option} is for the host's users only"));
+        return Some(format!("{option} requires the host user namespace"));
     }
     if let Some(name) = container
         .cap_add
         .iter()
         .find(|name| HOST_ONLY_CAPABILITIES.contains(&normalize_capability(name).as_str()))
     {
-        return Some(format!("capability {name} is for the host's users only"));
+        return Some(format!("capability {name} requires the host user namespace"));
     }
     let ids = container.user.split(':').chain(container.groups.iter().map(String::as_str));
     let id = ids.filter_map(|id| id.parse::<u32>().ok()).find(|id| *id >= ID_COUNT)?;
-    Some(format!("user or group {id} is not in 0 to {}", ID_COUNT - 1))
+    Some(format!("user or group {id} is outside the range 0 to {}", ID_COUNT - 1))
 }
 
-/// Whether the container may mount file systems. In a user namespace the kernel allows few of them.
+/// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a user namespace.
 fn can_mount(spec: &TaskSpec) -> bool {
     let container = spec.container.as_ref();
     container
         .is_some_and(|c| c.cap_add.iter().any(|name| normalize_capability(name) == "SYS_ADMIN"))
 }
 
-/// The name of a capability as the kernel has it, without `CAP_`.
+/// Converts a capability name to uppercase and strips the `CAP_` prefix.
 pub fn normalize_capability(capability: &str) -> String {
     let name = capability.to_ascii_uppercase();
     name.strip_prefix("CAP_").map_or(name.clone(), str::to_owned)
@@ -138,7 +138,7 @@ mod tests {
             assert_eq!(as_str(*userns), *text);
         }
         let error = parse("keep-id").unwrap_err().to_string();
-        let expected = "want host, private, auto or default";
+        let expected = "expected host, private, auto or default";
         assert_eq!(error, format!("invalid user namespace \"keep-id\": {expected}"));
     }
 }

@@ -147,7 +147,7 @@ impl Account {
         &self.budgets
     }
 
-    /// Admits one request, which counts until the result is dropped.
+    /// Admits one request, which is counted until the reservation is dropped.
     pub(crate) fn admit(&self) -> Result<Reservation, Exceeded> {
         let is_empty = |cpu: &Mutex<CpuBucket>| cpu.lock().is_empty(Instant::now());
         if self.caller().tier.rejects_on_cpu() && self.state.cpu.as_ref().is_some_and(is_empty) {
@@ -223,7 +223,7 @@ impl Account {
         }
     }
 
-    /// Returns how long the caller's tasks must pause to stay within the CPU budget.
+    /// Returns how long the caller's tasks must be delayed to stay within the CPU budget.
     pub(crate) fn throttle_delay(&self) -> Option<Duration> {
         self.state.cpu.as_ref()?.lock().throttle_delay(Instant::now())
     }

@@ -1,4 +1,4 @@
-//! The identity that a budget belongs to, and how a manager passes it on with a forwarded request.
+//! Caller identities, and their propagation in requests that a manager forwards.
 
 use std::fmt;
 use std::net::IpAddr;

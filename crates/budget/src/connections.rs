@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::exceeded::{Rejections, Resource};
 
-/// Hands out permits. Clones share them.
+/// Issues connection permits. Clones share the limit.
 #[derive(Clone)]
 pub struct ConnectionLimit<K> {
     active: Arc<Mutex<ActivePermits<K>>>,
@@ -28,7 +28,7 @@ pub struct ConnectionLimit<K> {
 struct ActivePermits<K> {
     count: usize,
     next_id: u64,
-    /// Numbers increase, so each map is ordered from the oldest connection.
+    /// IDs increase monotonically, so each map is ordered from oldest to newest.
     by_key: HashMap<K, BTreeMap<u64, Activity>>,
 }
 
@@ -37,12 +37,12 @@ struct ActivePermits<K> {
 pub struct Activity {
     has_requested: Arc<AtomicBool>,
     is_busy: Arc<AtomicBool>,
-    /// Cancelled when another connection has got the permit.
+    /// Cancelled when the connection's permit is reassigned to another connection.
     pub evicted: CancellationToken,
 }
 
 impl Activity {
-    /// Notes a request: from now on the connection keeps its permit, until it is idle again.
+    /// Records a request. The connection cannot be evicted as idle until [`Self::mark_idle`] is called.
     pub fn mark_busy(&self) {
         self.has_requested.store(true, Ordering::Relaxed);
         self.is_busy.store(true, Ordering::Relaxed);
@@ -53,7 +53,7 @@ impl Activity {
         self.is_busy.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the connection keeps its permit, for a server that notes this itself.
+    /// Returns the shared busy flag, for servers that update it directly.
     pub fn busy(&self) -> Arc<AtomicBool> {
         self.is_busy.clone()
     }
@@ -68,7 +68,7 @@ impl Activity {
     }
 }
 
-/// Allows one connection. Free again when dropped.
+/// Permit for one connection. Released when dropped.
 pub struct Permit<K: Hash + Eq> {
     active: Arc<Mutex<ActivePermits<K>>>,
     key: K,
@@ -93,13 +93,13 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Self { class, rejections, ..self }
     }
 
-    /// Returns a free permit, or evicts an idle connection: one of the same key if the key is at its limit,
-    /// else one of the key with the most connections. `None` if no connection is idle.
+    /// Acquires a permit, evicting an idle connection if necessary: one of the same key if the key is at its limit,
+    /// otherwise one of the key with the most connections. Returns `None` if no connection is idle.
     pub fn acquire(&self, key: K) -> Option<Permit<K>> {
         self.acquire_up_to(key, self.max_per_key)
     }
 
-    /// Like [`ConnectionLimit::acquire`], with another limit for this key.
+    /// Like [`ConnectionLimit::acquire`], with a custom limit for this key.
     pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
         let mut active = self.active.lock();
         if active.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
@@ -113,8 +113,9 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut active, key))
     }
 
-    /// For unauthenticated callers, which can make their connections look busy. When all permits are held, the key with the most
-    /// connections loses its oldest, busy or not. A key with a single connection is therefore evicted last.
+    /// Acquires a permit for an unauthenticated caller, which could keep its connections artificially busy. At the
+    /// limit, evicts the oldest connection of the key with the most connections, even if it is busy. A key with a single
+    /// connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
         let mut active = self.active.lock();
         let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
@@ -130,8 +131,8 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut active, key))
     }
 
-    /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all permits are held by busy connections, the key
-    /// with the most loses its oldest, unless it would then have fewer than this key.
+    /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy, evicts the oldest
+    /// connection of the key with the most connections, unless that key would then have fewer than `key`.
     pub fn acquire_share(&self, key: K) -> Option<Permit<K>> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
@@ -144,7 +145,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.permit(&mut active, key))
     }
 
-    /// Returns a permit in any case: if no other way is left, that of the key's oldest connection, even if it is busy.
+    /// Always acquires a permit. As a last resort, evicts the key's oldest connection even if it is busy.
     pub fn force_acquire(&self, key: K) -> Permit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
@@ -165,7 +166,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
 }
 
 impl<K: Hash + Eq + Clone> ActivePermits<K> {
-    /// The key with the most connections, among the keys with an idle one.
+    /// Returns the key with the most connections among the keys with an idle connection.
     fn largest_with_idle(&self) -> Option<K> {
         let has_idle = |all: &BTreeMap<u64, Activity>| all.values().any(Activity::is_idle);
         let candidates = self.by_key.iter().filter(|(_, connections)| has_idle(connections));
@@ -176,7 +177,7 @@ impl<K: Hash + Eq + Clone> ActivePermits<K> {
         largest.map(|(key, _)| key.clone())
     }
 
-    /// Returns `None` if no connection of `key` may go.
+    /// Evicts the oldest evictable connection of `key`. Returns `None` if there is none.
     fn evict_oldest(&mut self, key: &K, can_evict: impl Fn(&Activity) -> bool) -> Option<()> {
         let mut connections = self.by_key.get(key)?.iter();
         let (id, activity) = connections.find(|(_, activity)| can_evict(activity))?;
@@ -188,7 +189,7 @@ impl<K: Hash + Eq + Clone> ActivePermits<K> {
 }
 
 impl<K: Hash + Eq> ActivePermits<K> {
-    /// Has no effect on an evicted connection: its permit belongs to another one.
+    /// Releases a permit. Has no effect for an evicted connection, because its permit was already reassigned.
     fn release(&mut self, key: &K, id: u64) {
         let Some(connections) = self.by_key.get_mut(key) else { return };
         if connections.remove(&id).is_some() {
@@ -221,10 +222,17 @@ mod tests {
         let new_peers = ["c", "d"].map(|key| limit.acquire(key).unwrap());
         assert!(new_peers.iter().all(is_retained));
         let retained: Vec<bool> = flood.iter().map(is_retained).collect();
-        assert_eq!(retained, [false, true, false, true], "each gave up its oldest");
+        assert_eq!(
+            retained,
+            [false, true, false, true],
+            "each key should lose its oldest connection"
+        );
         drop(flood);
         let _free = ["e", "f"].map(|key| limit.acquire(key).unwrap());
-        assert!(new_peers.iter().all(is_retained), "a dropped permit is free again, once");
+        assert!(
+            new_peers.iter().all(is_retained),
+            "dropped permits should be released exactly once"
+        );
     }
 
     #[test]
@@ -239,7 +247,10 @@ mod tests {
         assert!(busy("a").is_none());
         let admin = ["c", "c"].map(|key| busy(key).unwrap());
         assert_eq!(viewers.each_ref().map(is_retained), [false, true, true, false, true, true]);
-        assert!(["a", "b", "c"].into_iter().all(|key| busy(key).is_none()), "each has two");
+        assert!(
+            ["a", "b", "c"].into_iter().all(|key| busy(key).is_none()),
+            "each key should have two permits"
+        );
         assert!(admin.iter().all(is_retained));
     }
 
@@ -280,6 +291,9 @@ mod tests {
         assert!(limit.acquire("a").is_none());
         assert!(limit.acquire("c").is_some());
         first.activity.mark_idle();
-        assert!(limit.acquire("a").is_some() && !is_retained(&first), "it was idle");
+        assert!(
+            limit.acquire("a").is_some() && !is_retained(&first),
+            "idle connection should be evicted"
+        );
     }
 }

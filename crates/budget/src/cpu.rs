@@ -1,12 +1,13 @@
-//! A token bucket of CPU time. Work is charged after it has run, so the balance can become negative. Pure: the time is passed in.
+//! A token bucket of CPU time. Work is charged after it has run, so the balance can become negative. The caller supplies
+//! the current time.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller sees the error promptly.
+/// Debt at which throttling starts, in seconds. Rejections start earlier, so the caller receives an error promptly.
 const THROTTLE_DEBT: f64 = 0.25;
-/// Longest pause before one poll, in seconds: a throttled connection must still answer keepalive pings.
+/// Maximum delay before one poll, in seconds. A throttled connection must still respond to keepalive pings.
 const MAX_THROTTLE_DELAY: f64 = 1.0;
 
 /// The CPU time of one caller. All amounts are seconds.
@@ -46,7 +47,7 @@ impl CpuBucket {
         self.balance(now) >= self.burst
     }
 
-    /// Returns how long work in progress must pause, if at all.
+    /// Returns the delay to apply to work in progress, if any.
     pub fn throttle_delay(&self, now: Instant) -> Option<Duration> {
         let excess = -self.balance(now) - THROTTLE_DEBT;
         (excess > 0.0)

@@ -1,4 +1,4 @@
-//! The budget check for one request, the same for gRPC and HTTP. A request counts from its headers to the end of its response.
+//! Budget enforcement for gRPC and HTTP requests. A request is counted from its headers to the end of its response.
 
 mod request;
 mod response;
@@ -15,7 +15,7 @@ use crate::exceeded::Exceeded;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How a body is divided into messages, and how errors are reported in it.
+/// Wire protocol, which determines message framing and error reporting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// Length-prefixed messages. Only the latest message of a stream counts.
@@ -31,7 +31,7 @@ struct Admitted {
     _slot: Reservation,
     /// Memory for the request's message, which the handler keeps in decoded form.
     message: Mutex<Option<Reservation>>,
-    /// Why the request body was cut off.
+    /// The budget error that aborted the request body.
     error: Mutex<Option<Exceeded>>,
 }
 
@@ -39,7 +39,8 @@ impl Account {
     /// Passes `request` to `handler` within this caller's budget.
     ///
     /// # Errors
-    /// If the request is not admitted, or its body exceeds the budget before the handler responds.
+    ///
+    /// Fails if the request is not admitted, or if its body exceeds the budget before the handler responds.
     pub async fn serve<B, R, F>(
         self,
         protocol: Protocol,

@@ -27,7 +27,7 @@ fn prefix(length: u32) -> Vec<u8> {
     [&[0], &length.to_be_bytes()[..]].concat()
 }
 
-/// Sends `chunks` to a handler that reads the whole body. Unless `ends`, the body then stalls.
+/// Sends `chunks` to a handler that reads the whole body. The body then stalls unless `complete` is true.
 fn send(
     account: &Account,
     protocol: Protocol,
@@ -82,7 +82,10 @@ async fn anonymous_bodies_are_limited_in_size_total_and_time() {
     let results = futures::future::try_join_all(stalled).await.unwrap();
     assert_eq!(results[..16], [Err(Resource::BodyTime); 16]);
     assert_eq!(results[16], Err(Resource::RequestBytes));
-    assert!(peer.reserve(peer.limits().request_bytes).is_ok(), "all was released");
+    assert!(
+        peer.reserve(peer.limits().request_bytes).is_ok(),
+        "all reservations should be released"
+    );
 }
 
 #[tokio::test]

@@ -56,7 +56,7 @@ pub struct Limits {
     pub body_timeout: Option<Duration>,
     /// Sustained CPU use in percent of one core; `None` if CPU time is not limited.
     pub cpu_percent: Option<u32>,
-    /// CPU time that an idle caller may use at once.
+    /// CPU time that an idle caller may use in one burst.
     pub cpu_burst: Duration,
 }
 

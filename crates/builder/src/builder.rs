@@ -1,4 +1,4 @@
-//! Builds images: makes the stages that are needed, side by side.
+//! Build entry point, which runs the required stages concurrently.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,28 +25,28 @@ use crate::session::{BuildSession, Inner};
 use crate::stage::Stage;
 use crate::variables::GlobalArgs;
 
-/// Most bytes of layers that are kept for later builds alone.
+/// Maximum size in bytes of the layers that only the build cache references.
 const MAX_CACHE_SIZE: u64 = 20 << 30;
 
-/// Builds images on this node. Clones are the same one.
+/// Builds images on this node. Clones share the same state.
 #[derive(Clone)]
 pub struct Builder {
     pub(crate) inner: Arc<Inner>,
 }
 
 impl Builder {
-    /// `caches` is a folder that commands may keep files in from build to build.
+    /// Creates a builder. `caches` is the directory for cache mounts, which persist across builds.
     pub fn new(engine: Engine, containers: Containers, caches: PathBuf) -> Self {
         let (empty_steps, locks) = (EmptyStepCache::default(), Mutex::default());
         Self { inner: Arc::new(Inner { engine, containers, caches, empty_steps, locks }) }
     }
 
-    /// The images of the node.
+    /// Returns the node's image store.
     pub fn images(&self) -> &ImageStore {
         self.inner.engine.images()
     }
 
-    /// Builds an image, which is on no list yet. It ends early if nobody listens to `events` any more.
+    /// Builds an image without adding it to the image list. The build is canceled if the receiver of `events` is dropped.
     pub async fn build(
         &self,
         request: Request,
@@ -75,7 +75,7 @@ impl Builder {
         let epoch = global.epoch().map_err(BuildError::Rejected)?;
         let images = self.inner.engine.images();
         if images.check_disk_space().is_err() {
-            // What is kept for later builds is worth less than this one.
+            // Free disk space for this build by clearing the build cache.
             self.trim(0).await?;
             images.check_disk_space()?;
         }
@@ -121,20 +121,20 @@ impl Builder {
         let result = BuildResult { images: images.clone(), _lease: session.lease.clone(), state };
         drop(session);
         if let Err(error) = self.trim(MAX_CACHE_SIZE).await {
-            tracing::warn!(%error, "could not trim the build cache");
+            tracing::warn!(%error, "failed to trim build cache");
         }
         Ok(result)
     }
 }
 
-/// What the image is for. Only commands need a machine of that kind.
+/// Returns the target platform. Only `RUN_DURATION` requires that the host can execute it.
 fn platform(request: &Request) -> Platform {
     let host = Platform::host();
     let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));
     foreign.unwrap_or(host)
 }
 
-/// A stage whose name the client means otherwise has only that as its base.
+/// Replaces each stage that has the name of a build context with an empty stage based on that context.
 fn replace_stages(file: &mut Dockerfile, request: &Request) {
     for stage in &mut file.stages {
         let name = stage.name.clone().filter(|name| request.contexts.contains_key(name));
@@ -144,7 +144,7 @@ fn replace_stages(file: &mut Dockerfile, request: &Request) {
     }
 }
 
-/// Makes all stages, and gives the last one.
+/// Builds all planned stages and returns the last one.
 async fn build_stages(
     session: &Arc<BuildSession>,
     planned: Vec<swarm_dockerfile::PlannedStage>,
@@ -187,7 +187,7 @@ async fn build_stages(
         });
         next_step += steps;
     }
-    // The first failure ends the others, and then all that was told comes out.
+    // The first failure aborts the other stages, after which buffered events are flushed.
     let join_all = async move {
         while let Some(result) = stages.join_next().await {
             result.unwrap_or(Err(BuildError::Interrupted))?;
@@ -199,7 +199,7 @@ async fn build_stages(
     session.stage(target).await
 }
 
-/// Adds what the request says of the image itself.
+/// Applies the requested labels, the creation time and the platform.
 fn finalize(session: &BuildSession, mut state: ImageState) -> ImageState {
     let labels = &session.request.labels;
     if !labels.is_empty() {

@@ -1,4 +1,4 @@
-//! Finds steps that were made before.
+//! Build cache lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,17 +9,16 @@ use swarm_engine::image::{CachedStep, History, Image, ImageStore};
 use crate::error::Result;
 use crate::image_state::ImageState;
 
-/// Begins the comment of a step in an image's history, before the step's key. So an image that comes from elsewhere says what it
-/// is made of.
+/// Prefix of the cache key in an image history comment. This lets images built on other nodes serve as a cache source.
 const KEY_PREFIX: &str = "step ";
-/// Most bytes of the text that says what a step was made by. A command has all variables of `ARG` there: maybe megabytes in
-/// each of some thousand steps.
+/// Maximum length of a step's `created_by` text in bytes. A command includes all `ARG` variables, which could add
+/// megabytes to each of thousands of steps.
 const MAX_CREATED_BY_LEN: usize = 8 << 10;
-/// Most steps without files that are remembered.
+/// Maximum number of entries in the [`EmptyStepCache`].
 const MAX_EMPTY_STEPS: usize = 10_000;
 
-/// Steps that have changed no file. They cost nothing, so nobody needs to know them after a restart: people are told that nothing
-/// is new.
+/// Keys of steps that changed no files. These steps are cheap and are only tracked to report them as cached, so the keys
+/// are not persisted.
 #[derive(Debug, Default)]
 pub struct EmptyStepCache(Mutex<BTreeSet<String>>);
 
@@ -33,20 +32,20 @@ impl EmptyStepCache {
     }
 }
 
-/// Where a build looks.
+/// Cache sources of a build.
 #[derive(Debug)]
 pub enum Cache {
     Disabled,
-    /// Among all that this node has built.
+    /// All steps built on this node.
     Node,
-    /// Among the steps of some images, by their keys.
+    /// Steps of specific images, by cache key.
     Images(BTreeMap<String, CachedStep>),
-    /// Among those first, and then among all.
+    /// Steps of specific images, with the node's cache as a fallback.
     ImagesAndNode(BTreeMap<String, CachedStep>),
 }
 
 impl Cache {
-    /// The steps of these images. Those that are not here have none.
+    /// Collects the steps of the named images, skipping images that are not on this node.
     pub async fn steps_from_images(
         images: &ImageStore,
         names: &[String],
@@ -60,7 +59,7 @@ impl Cache {
         steps
     }
 
-    /// A step that has made a layer.
+    /// Looks up a step that produced a layer.
     pub async fn find(&self, images: &ImageStore, key: &str) -> Result<Option<CachedStep>> {
         match self {
             Self::Disabled => Ok(None),
@@ -73,7 +72,7 @@ impl Cache {
         }
     }
 
-    /// Whether a step without files was there before. It is from now on.
+    /// Records a step without a layer and returns whether it was already cached.
     pub fn check_and_insert(&self, empty_steps: &EmptyStepCache, key: &str) -> bool {
         let is_cached = match self {
             Self::Disabled => false,
@@ -88,7 +87,7 @@ impl Cache {
     }
 }
 
-/// The steps of an image that was built here or elsewhere.
+/// Extracts the cacheable steps from an image's history.
 fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
     let (mut steps, mut count) = (Vec::new(), 0);
     for entry in &image.history {
@@ -107,7 +106,7 @@ fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
     steps
 }
 
-/// Adds a step to the history of an image.
+/// Appends a step to the image history.
 pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_layer: bool) {
     state.history.push(History {
         created: state.created.clone(),
@@ -117,7 +116,7 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
     });
 }
 
-/// The beginning of what a step was made by, for people.
+/// Truncates a `created_by` text to [`MAX_CREATED_BY_LEN`].
 pub fn truncate_created_by(mut created_by: String) -> String {
     if created_by.len() > MAX_CREATED_BY_LEN {
         created_by.truncate(created_by.floor_char_boundary(MAX_CREATED_BY_LEN));
@@ -126,7 +125,7 @@ pub fn truncate_created_by(mut created_by: String) -> String {
     created_by
 }
 
-/// Seconds since 1970.
+/// Returns the current time in seconds since the Unix epoch.
 pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }

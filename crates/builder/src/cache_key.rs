@@ -1,16 +1,16 @@
-//! Digests of all that decides what a step makes.
+//! Cache keys, which are digests of all inputs of a step.
 
 use aws_lc_rs::digest::{Context, SHA256};
 
-/// Changes when steps are made otherwise than before, so that older ones are not taken for the same.
+/// Must be changed whenever step execution changes, to invalidate existing cache entries.
 const VERSION: &str = "1";
 
-/// A digest of parts. No two lists of parts have the same.
+/// SHA-256 digest over length-prefixed parts, so that part boundaries are unambiguous.
 #[derive(Clone)]
 pub struct CacheKey(Context);
 
 impl CacheKey {
-    /// The key of a step of this kind.
+    /// Creates a key for a step of the specified kind.
     pub fn new(kind: &str) -> Self {
         Self(Context::new(&SHA256)).with(VERSION).with(kind)
     }

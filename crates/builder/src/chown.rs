@@ -1,4 +1,4 @@
-//! Numbers of users and groups, by their names in an image.
+//! Resolves user and group names to IDs in an image.
 
 use std::io::Read;
 use std::path::Path;
@@ -7,10 +7,11 @@ use swarm_engine::image::Tree;
 
 use crate::error::{BuildError, Result};
 
-/// Most bytes of a list of users.
+/// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
 
-/// Reads `USER[:GROUP]`, names or numbers. A number without a group is that of a group too. Blocks.
+/// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used as the GID. Performs
+/// blocking I/O.
 pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
     let (user, group) = match text.split_once(':') {
         Some((user, group)) => (user, Some(group)),
@@ -39,12 +40,12 @@ pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
 }
 
 fn unknown(kind: &str, name: &str) -> BuildError {
-    BuildError::Rejected(format!("unable to find {kind} {name}: the image has none by this name"))
+    BuildError::Rejected(format!("unable to find {kind} {name}: no matching entry in the image"))
 }
 
-/// The fields of a line that begins with this name; none if there is no such line.
+/// Returns the fields of the entry for `name`, or an empty list if there is none.
 fn find_entry(tree: &Tree, path: &str, name: &str) -> Result<Vec<String>> {
-    let context = || format!("read {path} of the image");
+    let context = || format!("read {path} in the image");
     let walk = tree.walk(Path::new(path), true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else {
         return Ok(Vec::new());

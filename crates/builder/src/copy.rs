@@ -1,4 +1,4 @@
-//! `COPY` and `ADD`: which files come where.
+//! The `BACKUP_FILE` and `ADD` instructions.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::git::Repository;
 use crate::sources::{self, SourceMatch};
 use crate::stage::Stage;
 
-/// Permissions of documents of a Dockerfile.
+/// File mode of heredocs.
 const HEREDOC_MODE: u32 = 0o644;
 
-/// Something to copy, once it is on this disk.
+/// A source that is available locally.
 enum Item {
-    /// Files and folders. What is in folders is copied.
+    /// Files and directories. For a directory, its contents are copied.
     Files(Vec<SourceMatch>),
-    /// What an archive has.
+    /// Contents of an extracted archive.
     Unpacked(Node),
     Text {
         name: String,
@@ -31,7 +31,7 @@ enum Item {
 }
 
 impl Stage {
-    /// Carries an instruction out.
+    /// Executes a `BACKUP_FILE` or `ADD` instruction.
     pub(crate) async fn copy(
         &mut self,
         copy: CopySpec,
@@ -78,7 +78,7 @@ impl Stage {
         }
         let base = if copy.link { Tree::default() } else { self.tree().await? };
         let (target, now) = (self.state.resolve_path(&copy.target), self.session.time());
-        // What `--link` makes has nothing to do with what is below it.
+        // A `--link` layer is independent of its parent layers.
         let chain = if copy.link { String::new() } else { self.state.chain_id().to_owned() };
         let (entries, key) = blocking(move || {
             let entries = layer_entries(&copy, items, &target, base, now)?;
@@ -97,7 +97,7 @@ impl Stage {
         self.add_layer(key, created_by, write).await
     }
 
-    /// Finds sources in a tree, and unpacks archives among them.
+    /// Resolves a source path in a tree, and extracts archives if `unpack` is set.
     async fn collect_items(
         &self,
         tree: Tree,
@@ -125,7 +125,7 @@ impl Stage {
             self.session.images().unpack(archive, dir.path(), true).await?;
             let root = Tree::new(vec![dir.path().to_owned()]).root();
             dirs.push(dir);
-            items.extend(root.map_err(BuildError::io("read an archive"))?.map(Item::Unpacked));
+            items.extend(root.map_err(BuildError::io("read archive"))?.map(Item::Unpacked));
         }
         Ok(items)
     }
@@ -144,10 +144,12 @@ fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
     let repository =
         |source: &Source| matches!(source, Source::Path(path) if Repository::is_git_url(path));
     if copy.checksum.is_some() && copy.sources.iter().any(repository) {
-        return reject("a checksum of a git repository is not supported: name a commit".to_owned());
+        return reject(
+            "checksum is not supported for Git repositories: specify a commit instead".to_owned(),
+        );
     }
     if copy.checksum.is_some() && !(copy.sources.len() == 1 && copy.sources.iter().all(remote)) {
-        return reject("checksum requires one source, and HTTP(S)".to_owned());
+        return reject("checksum requires a single HTTP(S) source".to_owned());
     }
     if !is_add && let Some(Source::Path(path)) = copy.sources.iter().find(|s| remote(s)) {
         return reject(format!("source can't be a URL for COPY: {path}"));
@@ -155,12 +157,12 @@ fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
     Ok(())
 }
 
-/// Whether a path can be that of a folder only.
+/// Returns whether a path can only refer to a directory.
 fn is_dir_path(path: &str) -> bool {
     ["", ".", ".."].contains(&path.rsplit('/').next().unwrap_or_default())
 }
 
-/// Decides where everything comes. Blocks.
+/// Computes the destination of every item. Performs blocking I/O.
 fn layer_entries(
     copy: &CopySpec,
     items: Vec<Item>,
@@ -218,7 +220,7 @@ impl Item {
     }
 }
 
-/// Permission bits in octal digits.
+/// Parses an octal file mode.
 fn parse_mode(text: &str) -> Result<u32> {
     u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| {
         BuildError::Rejected(format!(

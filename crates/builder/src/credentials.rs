@@ -1,4 +1,4 @@
-//! What a build may use of whoever wants the image: secrets, logins and keys. None of it gets into the image.
+//! Client-provided secrets, registry credentials and SSH agents. None of them is stored in the image.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +9,31 @@ use zeroize::Zeroizing;
 
 use crate::error::Result;
 
-/// Lends them. Each is asked for when it is needed.
+/// Provides credentials to a build on demand.
 pub trait Credentials: Send + Sync {
-    /// The secret with this id, if there is one.
+    /// Returns the secret with the specified ID, if any.
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Zeroizing<Vec<u8>>>>>;
 
-    /// The login for a registry, if there is one.
+    /// Returns the credentials for a registry, if any.
     fn registry_auth<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;
 
-    /// Whether there is an ssh agent with this id.
+    /// Returns whether an SSH agent with the specified ID is available.
     fn has_agent<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async { false })
     }
 
-    /// Passes on what a program and the agent say to one another, until either ends.
+    /// Forwards a connection to the SSH agent until either side closes it.
     fn forward_agent<'a>(&'a self, _id: &'a str, _stream: UnixStream) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }
 
-/// What came with the request.
+/// Credentials included in the build request.
 #[derive(Default)]
 pub struct StaticCredentials {
-    /// Secrets by id.
+    /// Secrets by ID.
     pub secrets: BTreeMap<String, Zeroizing<Vec<u8>>>,
-    /// Logins by the names of registries.
+    /// Credentials by registry name.
     pub registries: BTreeMap<String, RegistryAuth>,
 }
 

@@ -1,4 +1,4 @@
-//! Fetches what `ADD` names by an address.
+//! Downloads URL sources for `ADD`.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,21 +11,21 @@ use swarm_engine::image::{ImageStore, redirect_policy};
 
 use crate::error::{BuildError, Result};
 
-/// Bytes of the largest file.
+/// Maximum download size in bytes.
 const MAX_DOWNLOAD_SIZE: u64 = 32 << 30;
-/// How long a server may send nothing.
+/// Connect and read timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// So many bytes are written between two looks at the room on the disk.
+/// Number of bytes written between disk space checks.
 const DISK_CHECK_INTERVAL: u64 = 64 << 20;
-/// The name of a file whose address has none.
+/// File name used if the URL has none.
 const UNNAMED: &str = "__unnamed__";
 
-/// Whether a source is an address.
+/// Returns whether a source is an HTTP(S) URL.
 pub fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// Fetches a file into a folder on the disk of the images, and gives its name there.
+/// Downloads a file into `dir`, which must be on the image store's filesystem, and returns the file name.
 pub async fn fetch(
     images: &ImageStore,
     url: &str,
@@ -33,7 +33,7 @@ pub async fn fetch(
     dir: &Path,
 ) -> Result<String> {
     let fetch_error =
-        |reason: String| BuildError::Rejected(format!("cannot fetch {url}: {reason}"));
+        |reason: String| BuildError::Rejected(format!("failed to fetch {url}: {reason}"));
     let client =
         reqwest::Client::builder().read_timeout(IDLE_TIMEOUT).connect_timeout(IDLE_TIMEOUT);
     let client = client
@@ -43,7 +43,7 @@ pub async fn fetch(
     let response = client.get(url).send().await.map_err(|error| fetch_error(root_cause(&error)))?;
     let mut response = match response.status() {
         status if status.is_success() => response,
-        status => return Err(fetch_error(format!("the server answers {status}"))),
+        status => return Err(fetch_error(format!("unexpected HTTP status {status}"))),
     };
     let name = file_name(url);
     let path = dir.join(&name);
@@ -56,7 +56,7 @@ pub async fn fetch(
     {
         length += chunk.len() as u64;
         if length > MAX_DOWNLOAD_SIZE {
-            return Err(fetch_error(format!("it is longer than {MAX_DOWNLOAD_SIZE} bytes")));
+            return Err(fetch_error(format!("file is larger than {MAX_DOWNLOAD_SIZE} bytes")));
         }
         if length >= next_check {
             images.check_disk_space()?;
@@ -68,7 +68,7 @@ pub async fn fetch(
     let actual = format!("sha256:{}", hex::encode(digest.finish()));
     if checksum.is_some_and(|expected| expected != actual) {
         let expected = checksum.unwrap_or_default();
-        return Err(fetch_error(format!("it has the digest {actual}, expected {expected}")));
+        return Err(fetch_error(format!("digest mismatch: expected {expected}, got {actual}")));
     }
     file.set_permissions(std::fs::Permissions::from_mode(0o600))
         .and_then(|()| file.set_modified(modified))
@@ -76,7 +76,7 @@ pub async fn fetch(
     Ok(name)
 }
 
-/// The last part of an address.
+/// Returns the last path segment of a URL.
 fn file_name(url: &str) -> String {
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let path = path.split_once("://").map_or(path, |(_, rest)| rest);
@@ -93,7 +93,7 @@ fn last_modified(response: &reqwest::Response) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.unwrap_or(0))
 }
 
-/// The innermost reason, which says most.
+/// Returns the innermost error message, which is the most specific.
 fn root_cause(error: &reqwest::Error) -> String {
     let mut innermost: &dyn std::error::Error = error;
     while let Some(source) = innermost.source() {

@@ -1,5 +1,4 @@
-//! Whether this machine can run the commands of images for other processors: the kernel has an emulator start them, if one was
-//! registered.
+//! Detects whether this node can run commands for other architectures through an emulator registered with `binfmt_misc`.
 
 use std::path::Path;
 
@@ -7,9 +6,9 @@ use swarm_engine::image::Platform;
 
 use crate::error::{BuildError, Result};
 
-/// Where the kernel lists what it has others start.
+/// Directory of the registered `binfmt_misc` handlers.
 const BINFMT_DIR: &str = "/proc/sys/fs/binfmt_misc";
-/// Processors as images call them, and as QEMU does.
+/// OCI architecture names and their QEMU equivalents.
 const QEMU_ARCHES: [(&str, &str); 8] = [
     ("amd64", "x86_64"),
     ("arm64", "aarch64"),
@@ -20,10 +19,10 @@ const QEMU_ARCHES: [(&str, &str); 8] = [
     ("riscv64", "riscv64"),
     ("s390x", "s390x"),
 ];
-/// The kernel opened the emulator when it was registered, so that it need not be in the image.
+/// Flag indicating that the kernel opened the emulator at registration, so the image need not contain it.
 const FIX_BINARY_FLAG: char = 'F';
 
-/// The platforms for which commands can run here, this machine's first.
+/// Returns the platforms that this node can run, starting with the host platform.
 pub async fn platforms() -> Vec<Platform> {
     let host = Platform::host();
     let mut supported = vec![host.clone()];
@@ -37,12 +36,12 @@ pub async fn platforms() -> Vec<Platform> {
     supported
 }
 
-/// Whether both are for the same machines.
+/// Returns whether two platforms have the same OS and architecture.
 pub fn is_same_platform(a: &Platform, b: &Platform) -> bool {
     (&a.os, &a.architecture) == (&b.os, &b.architecture)
 }
 
-/// Fails unless commands for this platform can run here, and says what is missing.
+/// Fails with an installation hint if this node cannot run commands for `platform`.
 pub async fn check(platform: &Platform) -> Result<()> {
     let host = Platform::host();
     let is_compat =
@@ -59,11 +58,11 @@ pub async fn check(platform: &Platform) -> Result<()> {
     }
     Err(BuildError::Rejected(format!(
         "cannot run commands for {platform}: this node is {host} and has no emulator; install \
-         qemu-user-static on it, or add a node of that platform to the swarm"
+         qemu-user-static, or add a node of that platform to the swarm"
     )))
 }
 
-/// Whether what the kernel tells of an emulator says that it starts programs in containers.
+/// Returns whether a `binfmt_misc` handler is enabled and works inside containers.
 fn is_usable(handler: &str) -> bool {
     let flags = handler.lines().find_map(|line| line.strip_prefix("flags:"));
     handler.starts_with("enabled") && flags.is_some_and(|flags| flags.contains(FIX_BINARY_FLAG))

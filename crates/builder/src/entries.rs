@@ -1,4 +1,4 @@
-//! Files for a layer, and the layer's archive.
+//! Collects the entries of a layer and writes them as a tar archive.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,23 +15,23 @@ use tar::{Builder, EntryType, Header};
 use crate::cache_key::CacheKey;
 use crate::error::{BuildError, Result};
 
-/// Most files that one instruction copies. Each one takes some hundred bytes of memory.
+/// Maximum number of files per instruction. Each entry uses a few hundred bytes of memory.
 const MAX_ENTRIES: usize = 2_000_000;
-/// Begins names that mean something in a layer.
+/// File name prefix reserved for whiteouts.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const CAPABILITY_XATTR: &str = "security.capability";
-/// Most bytes of a file's capabilities.
+/// Maximum size of the file capabilities attribute in bytes.
 const MAX_CAPABILITY_SIZE: usize = 64;
-/// Permissions of folders that nobody has said anything about.
+/// Mode of implicitly created directories.
 const DEFAULT_DIR_MODE: u32 = 0o755;
 
-/// What comes to a path.
+/// A layer entry.
 #[derive(Debug)]
 struct Entry {
     content: Content,
     mode: u32,
     owner: (u32, u32),
-    /// Seconds since 1970.
+    /// Modification time in seconds since the Unix epoch.
     mtime: u64,
 }
 
@@ -41,33 +41,33 @@ enum Content {
     File(Node),
     Text(Vec<u8>),
     Link(PathBuf),
-    /// A pipe or device.
+    /// A FIFO or device node.
     Special(Node),
 }
 
-/// Files by their paths in the image, each folder before what is in it.
+/// Layer entries by image path. Directories are ordered before their contents.
 #[derive(Debug)]
 pub struct Entries {
     entries: BTreeMap<PathBuf, Entry>,
-    /// What was there before.
+    /// The filesystem below this layer.
     tree: Tree,
-    /// What new files have instead of their own.
+    /// Owner override for new files.
     pub owner: Option<(u32, u32)>,
     pub mode: Option<u32>,
-    /// What is left out, relative to each source.
+    /// Exclude patterns, relative to each source.
     pub exclude: Ignore,
-    /// The time of what has none, in seconds since 1970.
+    /// Modification time of generated entries, in seconds since the Unix epoch.
     now: u64,
 }
 
 impl Entries {
-    /// New files on top of others.
+    /// Creates an empty layer on top of `tree`.
     pub fn new(tree: Tree, now: u64) -> Self {
         let (entries, exclude) = (BTreeMap::new(), Ignore::default());
         Self { entries, tree, owner: None, mode: None, exclude, now }
     }
 
-    /// Makes sure that there is a folder. Gives its path without links, and what was there before.
+    /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing node, if any.
     pub fn ensure_dir(&mut self, path: &Path) -> Result<(PathBuf, Option<Node>)> {
         let context = || format!("find {} in the image", path.display());
         let walk = self.tree.walk(path, true).map_err(BuildError::io(context()))?;
@@ -76,7 +76,7 @@ impl Entries {
                 let message = format!("cannot copy to non-directory: {}", node.path.display());
                 return Err(BuildError::Rejected(message));
             }
-            // The layer would change folders above a file if it did not say what they are.
+            // Include the parent directories, because otherwise applying the layer would reset their attributes.
             if !self.entries.contains_key(&node.path) {
                 let entry = entry_from_node(node, Content::Dir);
                 self.entries.insert(node.path.clone(), entry);
@@ -97,7 +97,7 @@ impl Entries {
         Ok((current, walk.target().cloned()))
     }
 
-    /// Whether there is a folder at this path already.
+    /// Returns whether a directory exists at `path`.
     pub fn is_dir(&self, path: &Path) -> bool {
         let in_layer =
             self.entries.get(path).is_some_and(|entry| matches!(entry.content, Content::Dir));
@@ -105,20 +105,21 @@ impl Entries {
         in_layer || walk.is_ok_and(|walk| walk.target().is_some_and(Node::is_dir))
     }
 
-    /// Puts a document into a file.
+    /// Adds a file with the contents of a heredoc.
     pub fn add_text(&mut self, path: &Path, text: Vec<u8>, mode: u32) -> Result<()> {
         let path = self.file_path(path)?;
         let (mode, owner) = (self.mode.unwrap_or(mode), self.owner.unwrap_or_default());
         self.insert(path, Entry { content: Content::Text(text), mode, owner, mtime: self.now })
     }
 
-    /// Copies a file to this path.
+    /// Copies a file to `path`.
     pub fn add_file(&mut self, node: &Node, path: &Path) -> Result<()> {
         let path = self.file_path(path)?;
         self.add(node, path)
     }
 
-    /// Copies what is in a folder into the one at this path. A new one gets the attributes of the copied one.
+    /// Copies the contents of `source` into the directory at `path`. If the directory is created, it gets the attributes
+    /// of `source`.
     pub fn add_dir_contents(&mut self, source: &Node, path: &Path) -> Result<()> {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
@@ -128,7 +129,7 @@ impl Entries {
         self.add_children(source, path, existing, existing_child)
     }
 
-    /// Puts what an archive has into the folder at this path, in place of whatever is there by the same names.
+    /// Adds an extracted archive to the directory at `path`, replacing existing entries of the same name.
     pub fn add_unpacked(&mut self, root: &Node, path: &Path) -> Result<()> {
         let (path, existing) = self.ensure_dir(path)?;
         self.add_children(root, path, existing, |dir, name, new| {
@@ -137,7 +138,7 @@ impl Entries {
         })
     }
 
-    /// `find` gives the folder that a new one is merged with.
+    /// Adds the descendants of `source`. `find` returns the existing directory to merge an entry with.
     fn add_children(
         &mut self,
         source: &Node,
@@ -164,7 +165,7 @@ impl Entries {
         Ok(())
     }
 
-    /// The path of a new file without links. One that is there is followed, as by a program that writes to it.
+    /// Resolves the destination path of a file. An existing symlink is followed, as when a process writes to the path.
     fn file_path(&mut self, path: &Path) -> Result<PathBuf> {
         let context = format!("find {} in the image", path.display());
         let path = self.tree.walk(path, true).map_err(BuildError::io(context))?.path();
@@ -185,12 +186,12 @@ impl Entries {
             () if kind.is_dir() => Content::Dir,
             () if kind.is_file() => Content::File(node.clone()),
             () if kind.is_symlink() => {
-                let context = format!("read the link {}", node.path.display());
+                let context = format!("read symlink {}", node.path.display());
                 Content::Link(
                     std::fs::read_link(node.host_path()).map_err(BuildError::io(context))?,
                 )
             }
-            // It means nothing without the program that listens on it.
+            // Skip sockets, which are useless without their listener.
             () if kind.is_socket() => return Ok(()),
             () => Content::Special(node.clone()),
         };
@@ -204,12 +205,16 @@ impl Entries {
         let is_whiteout =
             path.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX));
         if is_whiteout {
-            let message =
-                format!("{}: no image can have a name that begins with .wh.", path.display());
+            let message = format!(
+                "{}: file names starting with .wh. are reserved for whiteouts",
+                path.display()
+            );
             return Err(BuildError::Rejected(message));
         }
         if self.entries.len() >= MAX_ENTRIES {
-            return Err(BuildError::Rejected(format!("more than {MAX_ENTRIES} files")));
+            return Err(BuildError::Rejected(format!(
+                "too many files: the maximum is {MAX_ENTRIES}"
+            )));
         }
         let is_dir = matches!(entry.content, Content::Dir);
         let old = self.entries.insert(path.clone(), entry);
@@ -219,7 +224,7 @@ impl Entries {
         Ok(())
     }
 
-    /// Adds all that matters of the files to a key. Their times do not.
+    /// Adds the entries' paths, attributes and contents to a cache key. Timestamps are ignored.
     pub fn hash_into(&self, key: &mut CacheKey) -> Result<()> {
         for (path, entry) in &self.entries {
             key.add(path.as_os_str().as_bytes());
@@ -241,7 +246,7 @@ impl Entries {
         Ok(())
     }
 
-    /// Writes the archive. No file in it is newer than `newest`, in seconds since 1970. Blocks.
+    /// Writes the tar archive, clamping modification times to `max_mtime` (seconds since the Unix epoch). Performs blocking I/O.
     pub fn write(&self, output: impl Write, max_mtime: Option<u64>) -> io::Result<()> {
         let mut tar = Builder::new(BufWriter::new(output));
         for (path, entry) in &self.entries {
@@ -298,7 +303,7 @@ fn entry_from_node(node: &Node, content: Content) -> Entry {
     Entry { content, mode: meta.mode() & 0o7777, owner: (meta.uid(), meta.gid()), mtime }
 }
 
-/// What was where a file is copied to. Files do not take the place of folders, nor the other way round.
+/// Returns the existing entry at a copy destination. Fails if a file would replace a directory or vice versa.
 fn existing_child(dir: Option<&Node>, name: &OsString, new: &Node) -> Result<Option<Node>> {
     let existing = find_child(dir, name)?;
     let Some(node) = &existing else { return Ok(None) };
@@ -314,7 +319,7 @@ fn existing_child(dir: Option<&Node>, name: &OsString, new: &Node) -> Result<Opt
 
 fn find_child(dir: Option<&Node>, name: &OsString) -> Result<Option<Node>> {
     let Some(dir) = dir else { return Ok(None) };
-    let context = format!("look into {}", dir.path.display());
+    let context = format!("read directory {}", dir.path.display());
     Tree::child(dir, name).map_err(BuildError::io(context))
 }
 
@@ -329,7 +334,7 @@ fn digest(node: &Node) -> io::Result<String> {
     }
 }
 
-/// What the file may do more than its user.
+/// Reads the file capabilities attribute.
 fn capability(node: &Node) -> Option<Vec<u8>> {
     let mut value = vec![0; MAX_CAPABILITY_SIZE];
     let length = lgetxattr(node.host_path(), CAPABILITY_XATTR, &mut value[..]).ok()?;

@@ -1,4 +1,4 @@
-//! Why an image could not be built.
+//! Errors that occur while building an image.
 
 use swarm_dockerfile::ParseError;
 use swarm_engine::EngineError;
@@ -13,7 +13,7 @@ pub enum BuildError {
     Dockerfile(#[from] ParseError),
     #[error("cannot locate specified Dockerfile: {0}")]
     NoDockerfile(String),
-    /// The request makes no sense, or asks for something that is not built.
+    /// The request is invalid or requires an unsupported feature.
     #[error("{0}")]
     Rejected(String),
     /// The Dockerfile uses a privilege that the client has not granted.
@@ -21,7 +21,7 @@ pub enum BuildError {
         "{0} is not allowed: grant it with --allow {0} or build.entitlements in a Compose file"
     )]
     NotEntitled(Entitlement),
-    /// A command of the Dockerfile has failed.
+    /// A `RUN_DURATION` command exited with a non-zero code.
     #[error("the command '{command}' returned a non-zero code: {code}")]
     Command { command: String, code: i32 },
     #[error(transparent)]
@@ -30,12 +30,12 @@ pub enum BuildError {
     Engine(#[from] EngineError),
     #[error(transparent)]
     Containers(#[from] ContainersError),
-    #[error("cannot {context}: {source}")]
+    #[error("failed to {context}: {source}")]
     Io { context: String, source: std::io::Error },
-    /// Whoever wanted the image has gone, or the daemon stops.
+    /// The client disconnected, or the daemon is shutting down.
     #[error("the build was interrupted")]
     Interrupted,
-    /// Something has failed at these lines of the Dockerfile.
+    /// An error in the instruction at `lines` of the Dockerfile.
     #[error("line {} of the Dockerfile: {source}", lines.0)]
     Step { lines: (usize, usize), source: Box<BuildError> },
 }
@@ -43,7 +43,7 @@ pub enum BuildError {
 pub type Result<T, E = BuildError> = std::result::Result<T, E>;
 
 impl BuildError {
-    /// The error of a disk operation. `doing` completes the sentence "cannot …".
+    /// Returns a function that wraps an I/O error. `context` completes the phrase "failed to …".
     pub(crate) fn io<E: Into<std::io::Error>>(
         context: impl Into<String>,
     ) -> impl FnOnce(E) -> Self {
@@ -51,7 +51,7 @@ impl BuildError {
         move |source| Self::Io { context, source: source.into() }
     }
 
-    /// Notes where it has happened, unless that is known.
+    /// Attaches Dockerfile line numbers, unless the error already has a location or is an interruption.
     pub(crate) fn at_lines(self, lines: (usize, usize)) -> Self {
         match self {
             error @ (Self::Step { .. } | Self::Dockerfile(_) | Self::Interrupted) => error,
@@ -59,7 +59,7 @@ impl BuildError {
         }
     }
 
-    /// The first and last line of the Dockerfile that have to do with it.
+    /// Returns the first and last Dockerfile line that the error refers to.
     pub fn lines(&self) -> Option<(usize, usize)> {
         match self {
             Self::Step { lines, .. } => Some(*lines),
@@ -68,7 +68,7 @@ impl BuildError {
         }
     }
 
-    /// What has failed, without the place.
+    /// Returns the underlying error without its location.
     pub fn cause(&self) -> &Self {
         match self {
             Self::Step { source, .. } => source.cause(),
@@ -76,7 +76,7 @@ impl BuildError {
         }
     }
 
-    /// The code with which a command of the Dockerfile has ended.
+    /// Returns the exit code if a `RUN_DURATION` command failed.
     pub fn exit_code(&self) -> Option<i32> {
         match self.cause() {
             Self::Command { code, .. } => Some(*code),
@@ -85,7 +85,7 @@ impl BuildError {
     }
 }
 
-/// Runs disk work off the runtime.
+/// Runs blocking I/O on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     f: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

@@ -1,4 +1,4 @@
-//! What people are told while an image is built.
+//! Build progress events.
 
 use std::sync::Arc;
 
@@ -8,69 +8,69 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::error::{BuildError, Result};
 
-/// Events of a stage that wait until those before it are told. Then the stage waits too; its containers go on.
+/// Maximum number of events buffered while earlier stages are reported. A full buffer blocks the stage, but not its containers.
 const MAX_BUFFERED_EVENTS: usize = 4096;
-/// Most bytes of output among them.
+/// Maximum buffered output per stage in bytes.
 const MAX_BUFFERED_OUTPUT: u32 = 1 << 20;
 
-/// An instruction of a Dockerfile.
+/// Position of an instruction in a Dockerfile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// The place of its stage in the file.
+    /// Stage index.
     pub stage: usize,
-    /// Its place in the stage. 0 is `FROM`.
+    /// Step index within the stage. 0 is `FROM`.
     pub step: usize,
 }
 
-/// Something that happens at an instruction.
+/// A progress event for an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     pub position: Position,
     pub kind: EventKind,
 }
 
-/// What happens there.
+/// Type and payload of an [`Event`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
-    /// It begins, as this one of all that are carried out.
+    /// The instruction started as step `number` of `total`.
     Started { number: usize, total: usize, text: String },
-    /// The stage begins with the image that has this id; with nothing if that is empty.
+    /// ID of the stage's base image, or an empty string for `scratch`.
     Base(String),
-    /// The image with this name is fetched from its registry.
+    /// The named image is being pulled.
     Pulling(String),
-    /// So many instructions that came with the base image are carried out.
+    /// Number of `ONBUILD` triggers of the base image that are being executed.
     Triggers(usize),
-    /// The container with this id runs its command.
+    /// ID of the container that runs the command.
     ContainerCreated(String),
-    /// Its command writes this.
+    /// Output of the command.
     Output(LogStream, Bytes),
-    /// It was carried out before, and is taken over.
+    /// The step was found in the cache.
     Cached,
-    /// It is done.
+    /// The step completed.
     Done,
-    /// It has failed for this reason, and so has the build.
+    /// The step failed with this message, which fails the build.
     Failed(String),
-    /// Something is not as people may think.
+    /// A warning for the user.
     Warning(String),
 }
 
-/// Where a stage tells of itself.
+/// Sends the progress events of one stage.
 #[derive(Debug, Clone)]
 pub(crate) struct ProgressWriter {
     pub sender: mpsc::Sender<Event>,
-    /// How many bytes of output may still wait, if the stage waits for others.
+    /// Remaining output buffer capacity in bytes, if the events are buffered.
     pub output_budget: Option<Arc<Semaphore>>,
     pub position: Position,
 }
 
-/// What a stage has told that waits for its turn.
+/// Events of a stage, buffered until earlier stages have been reported.
 pub(crate) struct EventBuffer {
     events: mpsc::Receiver<Event>,
     output_budget: Arc<Semaphore>,
 }
 
 impl ProgressWriter {
-    /// One whose events wait until those of other stages are told.
+    /// Creates a writer that buffers its events for [`forward`].
     pub fn buffered(position: Position) -> (Self, EventBuffer) {
         let (sender, events) = mpsc::channel(MAX_BUFFERED_EVENTS);
         let output_budget = Arc::new(Semaphore::new(MAX_BUFFERED_OUTPUT as usize));
@@ -84,14 +84,14 @@ impl ProgressWriter {
         if let (Some(output_budget), EventKind::Output(_, bytes)) = (&self.output_budget, &kind)
             && let Ok(permit) = output_budget.acquire_many(weight(bytes)).await
         {
-            // It is given back when the event is passed on.
+            // The permits are returned when the event is forwarded.
             permit.forget();
         }
-        // Nobody listens any more only if the build is about to end.
+        // The send only fails if the build is being canceled.
         let _ = self.sender.send(Event { position: self.position, kind }).await;
     }
 
-    /// Tells how an instruction has ended that has to do with these lines.
+    /// Reports the result of an instruction and attaches `lines` to any error.
     pub async fn finish_step(&self, result: Result<()>, lines: (usize, usize)) -> Result<()> {
         match &result {
             Ok(()) => self.emit(EventKind::Done).await,
@@ -102,13 +102,13 @@ impl ProgressWriter {
     }
 }
 
-/// What output takes of the room for it.
+/// Returns the number of budget permits that `output` consumes.
 fn weight(output: &Bytes) -> u32 {
     u32::try_from(output.len())
         .map_or(MAX_BUFFERED_OUTPUT, |length| length.min(MAX_BUFFERED_OUTPUT))
 }
 
-/// Passes the events of all stages on, one stage after the other.
+/// Forwards the events of all stages, one stage at a time.
 pub(crate) async fn forward(stages: Vec<EventBuffer>, sender: &mpsc::Sender<Event>) {
     for mut stage in stages {
         while let Some(event) = stage.events.recv().await {

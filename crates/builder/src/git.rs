@@ -1,4 +1,4 @@
-//! Fetches repositories of git, with the `git` of the node.
+//! Fetches Git repositories using the node's `git` binary.
 
 use std::io;
 use std::path::{Component, Path};
@@ -12,34 +12,34 @@ use tokio::process::Command;
 
 use crate::error::{BuildError, Result};
 
-/// Most bytes that are kept of what git says: it repeats whatever a server sends.
+/// Maximum captured stderr of `git` in bytes. It is limited because `git` echoes server messages.
 const MAX_STDERR: usize = 4096;
-/// Time between two looks at the room on the disk.
+/// Interval between disk space checks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What it may do. Neither the node's settings nor programs that these name have a part in it.
+/// Environment for `git`. Restricts the protocols and ignores the node's configuration, including any helpers.
 const GIT_ENV: [(&str, &str); 7] = [
     ("GIT_ALLOW_PROTOCOL", "git:http:https"),
     ("GIT_CONFIG_GLOBAL", "/dev/null"),
     ("GIT_CONFIG_SYSTEM", "/dev/null"),
     ("GIT_TERMINAL_PROMPT", "0"),
-    // A server may send nothing for a minute.
+    // Abort if the server stalls for 60 seconds.
     ("GIT_HTTP_LOW_SPEED_LIMIT", "1"),
     ("GIT_HTTP_LOW_SPEED_TIME", "60"),
     ("HOME", "/nonexistent"),
 ];
 
-/// A repository as `ADDRESS#REFERENCE:FOLDER` names it.
+/// A repository specified as `URL#REF:DIR`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Repository<'a> {
     url: &'a str,
     reference: &'a str,
-    /// The part of it that is wanted.
+    /// Subdirectory to use.
     pub subdir: &'a str,
 }
 
 impl<'a> Repository<'a> {
-    /// Whether a source is one.
+    /// Returns whether a source refers to a Git repository.
     pub fn is_git_url(text: &str) -> bool {
         let path = text.split(['#', '?']).next().unwrap_or_default();
         let is_remote = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme));
@@ -54,18 +54,19 @@ impl<'a> Repository<'a> {
         let is_inside = Path::new(dir).components().all(|part| part != Component::ParentDir);
         match () {
             () if url.starts_with("git@") || url.starts_with("ssh://") => {
-                let message = format!("git over ssh is not supported: {url}");
+                let message = format!("Git over SSH is not supported: {url}");
                 Err(BuildError::Rejected(message))
             }
             () if url.contains('?') || !is_inside => {
-                let message = format!("invalid repository {text}: want ADDRESS#REFERENCE:FOLDER");
+                let message = format!("invalid repository {text}: expected URL#REF:DIR");
                 Err(BuildError::Rejected(message))
             }
             () => Ok(Self { url, reference, subdir: dir }),
         }
     }
 
-    /// Writes its files into an empty folder on the disk of the images, with the newest part of their history if that is wanted.
+    /// Checks out the repository into an empty directory on the image store's filesystem. The shallow `.git` directory
+    /// is removed unless `keep_git_dir` is set.
     pub async fn fetch(&self, images: &ImageStore, dest: &Path, keep_git_dir: bool) -> Result<()> {
         tokio::select! {
             result = self.checkout(dest) => result?,
@@ -75,7 +76,7 @@ impl<'a> Repository<'a> {
             return Ok(());
         }
         let git_dir = dest.join(".git");
-        tokio::fs::remove_dir_all(git_dir).await.map_err(BuildError::io("remove a git history"))
+        tokio::fs::remove_dir_all(git_dir).await.map_err(BuildError::io("remove .git directory"))
     }
 
     async fn checkout(&self, dest: &Path) -> Result<()> {
@@ -110,23 +111,23 @@ impl<'a> Repository<'a> {
         }
         let stderr = String::from_utf8_lossy(&stderr);
         let reason = stderr.lines().last().unwrap_or_default().trim();
-        Err(BuildError::Rejected(format!("cannot fetch {}: {reason}", self.url)))
+        Err(BuildError::Rejected(format!("failed to fetch {}: {reason}", self.url)))
     }
 }
 
-/// Git with all that it has started. When nobody waits for it any more, the others would go on fetching without it.
+/// Kills the `git` process group on drop. Otherwise its child processes would keep fetching after the build is canceled.
 struct ProcessGroupGuard(Option<Pid>);
 
 impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         if let Some(leader) = self.0 {
-            // Fails if they have just ended.
+            // Fails if the processes have already exited.
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }
 }
 
-/// The end of what is written there.
+/// Reads to EOF and returns the last [`MAX_STDERR`] bytes.
 async fn read_tail(mut output: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
     let (mut tail, mut chunk) = (Vec::new(), vec![0; MAX_STDERR]);
     loop {
@@ -139,7 +140,7 @@ async fn read_tail(mut output: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Waits until the disk has no room any more: a server may send as much as it likes.
+/// Completes when disk space runs out, because the server can send an unlimited amount of data.
 async fn wait_for_disk_full(images: &ImageStore) -> BuildError {
     loop {
         if let Err(error) = images.check_disk_space() {

@@ -1,4 +1,4 @@
-//! An image that is being made.
+//! State of an image under construction.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -7,30 +7,31 @@ use swarm_dockerfile::{Command, Healthcheck, Instruction};
 use swarm_engine::image::{self, Empty, History, Image, ImageConfig, Layer, Platform};
 use swarm_engine::{DEFAULT_PATH, signal};
 
-/// The shell of images that name none.
+/// Shell used if the image does not specify one.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
-/// Most bytes of the texts of an image's configuration. Each stage has its own, and each line of a Dockerfile may double it.
+/// Maximum total size of the strings in an image configuration, in bytes. Each stage has a copy, and each Dockerfile
+/// line can double the size.
 const MAX_CONFIG_SIZE: usize = 2 << 20;
 
-/// The image as the steps so far have made it.
+/// The image produced by the steps executed so far.
 #[derive(Debug, Clone, Default)]
 pub struct ImageState {
     pub layers: Vec<Layer>,
     pub config: ImageConfig,
     pub history: Vec<History>,
-    /// The time in RFC 3339 at which its newest layer was made.
+    /// Creation time of the newest layer, in RFC 3339 format.
     pub created: Option<String>,
     pub author: String,
-    /// What its files are for, if they are of an image.
+    /// Platform of the base image, if there is one.
     pub platform: Option<Platform>,
-    /// Variables of `ARG`. Those that `ENV` has set since are not among them.
+    /// `ARG` variables, excluding any that `ENV` has since overridden.
     pub arguments: BTreeMap<String, String>,
-    /// Whether this stage has said what runs, and not only its base.
+    /// Whether this stage set `CMD`, rather than inheriting it from the base.
     has_command: bool,
 }
 
 impl ImageState {
-    /// What is built on nothing.
+    /// Returns the initial state for `FROM scratch`.
     pub fn scratch() -> Self {
         let mut state = Self::default();
         state.config.env.push(DEFAULT_PATH.to_owned());
@@ -38,10 +39,10 @@ impl ImageState {
         state
     }
 
-    /// What is built on an image.
+    /// Returns the initial state for a base image.
     pub fn from_image(image: Image) -> Self {
         let mut history = image.history;
-        // Images that were imported do not say how. The next layers must be found beside their steps all the same.
+        // Imported images have no history. Pad it so that later layers line up with their history entries.
         let layer_entries = history.iter().filter(|entry| !entry.empty_layer).count();
         let step = History { created: image.created.clone(), ..History::default() };
         let missing = image.layers.len().saturating_sub(layer_entries);
@@ -56,22 +57,22 @@ impl ImageState {
         }
     }
 
-    /// What is built on another stage, whose variables stay.
+    /// Returns the initial state for a stage based on another stage. `ARG` variables are inherited.
     pub fn from_stage(stage: &Self) -> Self {
         Self { has_command: false, ..stage.clone() }
     }
 
-    /// What is built on the result of another build, whose variables do not come with it.
+    /// Returns the initial state for a stage based on another build's result. `ARG` variables are not inherited.
     pub fn from_result(result: &Self) -> Self {
         Self { arguments: BTreeMap::new(), ..Self::from_stage(result) }
     }
 
-    /// The digest of all layers; empty if there is none.
+    /// Returns the chain ID of the top layer, or an empty string if there are no layers.
     pub fn chain_id(&self) -> &str {
         self.layers.last().map_or("", |layer| &layer.chain_id)
     }
 
-    /// The value of a variable for instructions.
+    /// Looks up a variable for expansion in instructions.
     pub fn variable(&self, name: &str) -> Option<String> {
         let from_env = || {
             let mut vars = self.config.env.iter().filter_map(|variable| variable.split_once('='));
@@ -80,7 +81,7 @@ impl ImageState {
         self.arguments.get(name).cloned().or_else(from_env)
     }
 
-    /// A program with its arguments.
+    /// Converts a command to an argument list, prepending the shell for the shell form.
     pub fn command_args(&self, command: Command) -> Vec<String> {
         match command {
             Command::Exec(args) => args,
@@ -95,12 +96,12 @@ impl ImageState {
         }
     }
 
-    /// A path as the working directory makes it whole.
+    /// Resolves a path against the working directory.
     pub fn resolve_path(&self, resolve_path: &str) -> PathBuf {
         clean(&Path::new("/").join(&self.config.working_dir).join(resolve_path))
     }
 
-    /// Carries out an instruction that changes no file.
+    /// Applies an instruction that only changes the configuration.
     pub fn apply(&mut self, instruction: Instruction) -> Result<(), String> {
         match instruction {
             Instruction::Cmd(command) => {
@@ -150,13 +151,13 @@ impl ImageState {
         self.check_config_size()
     }
 
-    /// Bytes of all texts, those of its history too.
+    /// Returns the size in bytes of the configuration and history strings.
     pub fn metadata_size(&self) -> usize {
         let steps = self.history.iter().map(|step| step.created_by.len() + step.comment.len());
         self.config_size() + steps.sum::<usize>()
     }
 
-    /// Bytes of its configuration's texts.
+    /// Returns the size in bytes of the configuration strings.
     fn config_size(&self) -> usize {
         let config = &self.config;
         let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
@@ -169,7 +170,7 @@ impl ImageState {
     fn check_config_size(&self) -> Result<(), String> {
         match self.config_size() {
             0..=MAX_CONFIG_SIZE => Ok(()),
-            _ => Err(format!("the image's configuration is longer than {MAX_CONFIG_SIZE} bytes")),
+            _ => Err(format!("image configuration exceeds {MAX_CONFIG_SIZE} bytes")),
         }
     }
 
@@ -193,7 +194,7 @@ impl ImageState {
     }
 }
 
-/// A whole path without `.` and `..`.
+/// Returns an absolute path without `.` and `..` components.
 pub fn clean(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for part in path.components() {
@@ -254,7 +255,7 @@ mod tests {
             |index: usize| Instruction::Label(vec![(format!("l{index}"), "x".repeat(1 << 20))]);
         state.apply(label(0)).unwrap();
         let error = state.apply(label(1)).unwrap_err();
-        assert!(error.contains("longer than 2097152 bytes"), "{error}");
+        assert!(error.contains("exceeds 2097152 bytes"), "{error}");
     }
 
     #[test]

@@ -1,19 +1,18 @@
-//! Makes images of Dockerfiles: what `docker build` means on a node.
+//! Builds images from Dockerfiles; the node's implementation of `docker build`.
 //!
-//! A [`Request`] is planned by `swarm-dockerfile`, and each stage is made in the order of its steps. Stages that do not need one
-//! another are made side by side. The way of a step:
+//! `swarm-dockerfile` plans a [`Request`], and the steps of each stage run in order. Independent stages are built concurrently.
 //!
-//! - `work`: what the stages of a build share.
-//! - `stage`: fills in its `variables`, and has it carried out.
-//! - `draft`: the image so far. Most instructions change only its configuration.
-//! - `run`: a container of the node's users runs a command; `mounts`: what it sees beside its own files.
+//! - `session`: state shared by the stages of a build.
+//! - `stage`: expands `variables` in each step and executes it.
+//! - `image_state`: the image under construction. Most instructions only change its configuration.
+//! - `run`: runs a command in a standalone container; `mounts`: its `--mount` options.
 //! - `entitlement`: privileges that the client must grant.
-//! - `emulation`: whether commands of another platform can run.
-//! - `copy`: which files come where, out of `sources`; `entries`: those files become a layer. No container is needed for that.
-//!   Some are fetched first, by `download` and `repository`.
-//! - `cache`: steps that were made before are found by a `key`, a digest of all that decides what they make.
-//! - `made`: the result, which becomes an image of the node or is given away as files.
-//! - `events`: what people are told; `credentials`: what whoever wants the image lends.
+//! - `emulation`: support for running commands of other platforms.
+//! - `copy`: maps `sources` to destinations; `entries`: writes them as a layer, without a container.
+//! - `download` and `git`: fetch remote sources.
+//! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
+//! - `result`: the build result, which is stored as an image or exported as files.
+//! - `events`: progress reporting; `credentials`: secrets and credentials provided by the client.
 #![forbid(unsafe_code)]
 
 mod builder;

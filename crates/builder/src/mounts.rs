@@ -1,4 +1,4 @@
-//! `RUN --mount`: what a command sees beside the files of its image.
+//! Mounts for `RUN_DURATION --mount`.
 
 mod parse;
 mod ssh;
@@ -19,38 +19,38 @@ use crate::error::{BuildError, Result, blocking};
 use crate::image_state::clean;
 use crate::stage::{Stage, missing_paths};
 
-/// Folder of a cache's content, and the file beside it that says whose it is.
+/// Data directory of a cache mount. `ID_FILE`, next to it, contains the cache ID.
 pub(crate) const CONTENT_DIR: &str = "content";
 pub(crate) const ID_FILE: &str = "about";
 
-/// Begins the paths of sockets of ssh agents.
+/// Path prefix of SSH agent sockets.
 const SSH_SOCKET_PREFIX: &str = "/run/buildkit/ssh_agent";
 
-/// A mount whose source was found.
+/// A mount with a resolved source.
 pub(crate) struct PlannedMount {
     spec: MountSpec,
     target: PathBuf,
     source: Option<Node>,
 }
 
-/// What a container gets.
+/// Mounts, files and environment variables for a `RUN_DURATION` container.
 #[derive(Default)]
 pub(crate) struct Mounts {
     pub mounts: Vec<Mount>,
     pub files: Vec<SecretFile>,
     pub env: Vec<String>,
     pub secret_env: SecretEnv,
-    /// Paths that exist only because something is mounted there.
+    /// Paths that exist only as mount points.
     pub mount_points: Vec<PathBuf>,
-    /// Kept until the command has ended.
+    /// Kept alive until the command exits.
     _dirs: Vec<TempDir>,
     _locks: Vec<OwnedMutexGuard<()>>,
-    /// What passes on what commands say to ssh agents.
+    /// Tasks that forward SSH agent connections.
     _agents: JoinSet<()>,
 }
 
 impl Stage {
-    /// Finds the sources of mounts, and adds to the key what they have.
+    /// Resolves the mount sources and adds their contents to the cache key.
     pub(crate) async fn plan_mounts(
         &self,
         options: &[String],
@@ -93,7 +93,7 @@ impl Stage {
         Ok(planned)
     }
 
-    /// Makes everything ready for a container with these files.
+    /// Prepares the mounts for a container with the root filesystem `tree`.
     pub(crate) async fn open_mounts(
         &self,
         planned: Vec<PlannedMount>,
@@ -131,8 +131,7 @@ impl Stage {
                 }
                 (Kind::Ssh, _) if spec.is_required => {
                     let id = spec.agent_id();
-                    let message =
-                        format!("no ssh agent {id}: the client has sent none by this name");
+                    let message = format!("SSH agent {id} was not provided by the client");
                     return Err(BuildError::Rejected(message));
                 }
                 (Kind::Ssh, _) => {}
@@ -141,7 +140,7 @@ impl Stage {
         Ok(mounts)
     }
 
-    /// A path of the host with these files. Whoever may write gets a copy.
+    /// Returns the host path for a bind mount. Writable mounts get a copy.
     async fn bind_source(
         &self,
         node: Node,
@@ -167,7 +166,7 @@ impl Stage {
         Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
     }
 
-    /// The folder of a cache, which later builds find again.
+    /// Returns the directory of a cache mount, which persists across builds.
     async fn cache_dir(
         &self,
         spec: &MountSpec,
@@ -183,7 +182,7 @@ impl Stage {
             Sharing::Locked => mounts._locks.push(lock.lock_owned().await),
             Sharing::Private => match lock.try_lock_owned() {
                 Ok(lock) => mounts._locks.push(lock),
-                // Another build has it, so this one begins with an empty folder.
+                // Another build is using the cache, so start with an empty directory.
                 Err(_) => {
                     let dir = self.session.images().create_temp_dir()?;
                     let path = dir.path().to_owned();
@@ -208,7 +207,7 @@ impl Stage {
                 }
                 Ok(())
             };
-            create().map_err(BuildError::io(format!("make the cache {id}")))?;
+            create().map_err(BuildError::io(format!("create cache {id}")))?;
             Ok(content)
         })
         .await
@@ -222,15 +221,15 @@ impl Stage {
     ) -> Result<()> {
         let id = spec.id.clone().unwrap_or_default();
         let Some(data) = self.session.credentials.secret(&id).await? else {
-            let message = format!("secret {id} not found: the client has sent none by this name");
+            let message = format!("secret {id} not found: not provided by the client");
             return if spec.is_required { Err(BuildError::Rejected(message)) } else { Ok(()) };
         };
         if let Some(name) = &spec.env {
             let value = String::from_utf8_lossy(&data);
             if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
                 return Err(BuildError::Rejected(format!(
-                    "secret {id} cannot be the variable {name:?}: expected a name without \"=\", \
-                     and no NUL byte in the name or the value"
+                    "cannot expose secret {id} as environment variable {name:?}: expected a \
+                     name without \"=\", and no NUL byte in the name or value"
                 )));
             }
             mounts.secret_env.0.push(format!("{name}={value}"));
@@ -242,10 +241,10 @@ impl Stage {
     }
 }
 
-/// The name of a single file in the folder that it is copied to.
+/// Name of a single bind-mounted file within its temporary directory.
 const SINGLE_FILE_NAME: &str = "file";
 
-/// All files of a folder, or a file by itself.
+/// Returns the entries for a directory's contents or for a single file.
 fn entries_for(node: &Node) -> Result<Entries> {
     let mut entries = Entries::new(Tree::default(), 0);
     match node.is_dir() {

@@ -1,4 +1,4 @@
-//! What to build.
+//! Build requests and build contexts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,86 +17,87 @@ use crate::error::{BuildError, Result, blocking};
 use crate::git::Repository;
 use crate::result::BuildResult;
 
-/// The list of what no build sees.
+/// File with the patterns to exclude from the context.
 const DOCKERIGNORE: &str = ".dockerignore";
-/// Begins the name by which Docker's command sends a Dockerfile that is not in the context. It adds that to the context's list.
+/// Prefix of the random name under which the Docker CLI sends a Dockerfile from outside the context. The CLI also
+/// appends that name to `.dockerignore`.
 const TEMP_DOCKERFILE_PREFIX: &str = ".dockerfile.";
-/// Most bytes of a file that is read whole.
+/// Maximum size in bytes of a file that is read into memory.
 const MAX_FILE_SIZE: u64 = 4 << 20;
 
-/// An image that somebody wants.
+/// A request to build an image.
 #[derive(Clone, Default)]
 pub struct Request {
-    /// The text of the Dockerfile.
+    /// Contents of the Dockerfile.
     pub dockerfile: String,
-    /// The stage that is wanted. The default is the last one.
+    /// Target stage. Defaults to the last stage.
     pub target: Option<String>,
-    /// Values for the variables of `ARG`.
+    /// Build arguments.
     pub arguments: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
-    /// Other things that are meant by names of images and stages. `:latest` is left out of the names.
+    /// Named contexts, which override images and stages of the same name. Keys omit the `:latest` tag.
     pub contexts: BTreeMap<String, NamedContext>,
-    /// Makes all steps anew.
+    /// Disables the cache for all steps.
     pub no_cache: bool,
-    /// Makes the steps of these stages anew.
+    /// Stages for which the cache is disabled.
     pub no_cache_stages: Vec<String>,
-    /// Looks for newer base images.
+    /// Always pulls base images.
     pub pull: bool,
-    /// Images whose steps are taken over.
+    /// Images to use as cache sources.
     pub cache_from: Vec<String>,
-    /// Takes over all other steps that the node has made, too. Without [`Request::cache_from`], it always does.
+    /// Also uses the node's build cache when [`Request::cache_from`] is set. Otherwise the node's cache is always used.
     pub use_local_cache: bool,
     pub platform: Option<Platform>,
-    /// Networks and hosts of the containers that carry out `RUN`.
+    /// Network and hosts configuration of `RUN_DURATION` containers.
     pub settings: Settings,
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
     pub ulimits: Vec<Ulimit>,
     pub shm_size: Option<u64>,
-    /// Tells of all stages as they are made, and not of one after the other.
+    /// Reports the events of all stages as they occur, rather than one stage at a time.
     pub interleave_events: bool,
 }
 
 impl Request {
-    /// Returns whether `RUN --network=host` is allowed. `--network host` implies the entitlement.
+    /// Returns whether `RUN_DURATION --network=host` is allowed. `--network host` implies the entitlement.
     pub(crate) fn allows_host_network(&self) -> bool {
         self.settings.network == NetworkMode::Host
             || self.entitlements.contains(&Entitlement::NetworkHost)
     }
 }
 
-/// Something that a Dockerfile names as if it were an image.
+/// An additional build context, which a Dockerfile references like an image.
 #[derive(Clone)]
 pub enum NamedContext {
-    /// An image with another name.
+    /// A different image.
     Image(String),
     Files(Context),
     /// The result of another build.
     Build(BuildResult),
 }
 
-/// The files that are built.
+/// A build context.
 #[derive(Debug, Clone)]
 pub struct Context {
     _dir: Arc<TempDir>,
-    /// Where in it the files are.
+    /// Root of the context within the temporary directory.
     root: PathBuf,
 }
 
 impl Context {
-    /// The files of a folder that nobody changes any more.
+    /// Creates a context from a directory that is no longer modified.
     pub fn new(dir: Arc<TempDir>) -> Self {
         let root = dir.path().to_owned();
         Self { _dir: dir, root }
     }
 
-    /// The files at an address: of a git repository, or of an archive.
+    /// Fetches a context from the URL of a Git repository or an archive.
     pub async fn from_url(images: &ImageStore, url: &str) -> Result<Self> {
         let dir = images.create_temp_dir()?;
         if !Repository::is_git_url(url) {
             let name = download::fetch(images, url, None, dir.path()).await?;
-            let context = "open what was fetched";
+            let context = "open downloaded archive";
             let file = File::open(dir.path().join(name)).map_err(BuildError::io(context))?;
             return Self::unpack(images, file).await;
         }
@@ -108,32 +109,37 @@ impl Context {
             let context = || format!("find {}", path.display());
             let walk = tree.walk(&path, true).map_err(BuildError::io(context()))?;
             let dir = walk.target().filter(|node| node.is_dir());
-            let missing = || BuildError::Rejected(format!("no folder {}", path.display()));
+            let missing = || {
+                BuildError::Rejected(format!(
+                    "directory {} not found in repository",
+                    path.display()
+                ))
+            };
             dir.map(|node| node.host_path().to_owned()).ok_or_else(missing)
         });
         Ok(Self { root: root.await?, ..checkout })
     }
 
-    /// Unpacks the archive of a folder, which may be compressed.
+    /// Extracts a context from a tar archive, which may be compressed.
     pub async fn unpack(
         images: &ImageStore,
         archive: impl std::io::Read + Send + 'static,
     ) -> Result<Self> {
         let dir = images.create_temp_dir()?;
         images.unpack(archive, dir.path(), false).await?;
-        // Whatever the folder is to its owner, a copy of it is an ordinary one.
+        // Use a standard mode for the root, regardless of its mode on the client.
         std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
-            .map_err(BuildError::io("open the context"))?;
+            .map_err(BuildError::io("set permissions of the build context"))?;
         Ok(Self::new(Arc::new(dir)))
     }
 
-    /// The text of a file, if there is one.
+    /// Reads a text file. Returns `None` if it does not exist.
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
         let (tree, path) = (self.tree(), path.to_owned());
         blocking(move || read(&tree, Path::new(&path))).await
     }
 
-    /// Reads the Dockerfile with this path, and removes it from the context if the context's own list says so.
+    /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
     pub async fn dockerfile(&self, path: &str) -> Result<String> {
         let (tree, path) = (self.tree(), path.to_owned());
         blocking(move || {
@@ -164,7 +170,7 @@ impl Context {
     }
 }
 
-/// What people call the Dockerfile that has this path in its context.
+/// Returns the display name of the Dockerfile at `path`.
 pub fn file_name(path: &str) -> &str {
     if path.starts_with(TEMP_DOCKERFILE_PREFIX) { "Dockerfile" } else { path }
 }
@@ -174,14 +180,14 @@ fn read(tree: &Tree, path: &Path) -> Result<Option<String>> {
     let walk = tree.walk(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else { return Ok(None) };
     if file.meta.len() > MAX_FILE_SIZE {
-        let message = format!("{} is longer than {MAX_FILE_SIZE} bytes", path.display());
+        let message = format!("{} is larger than {MAX_FILE_SIZE} bytes", path.display());
         return Err(BuildError::Rejected(message));
     }
     let bytes = std::fs::read(file.host_path()).map_err(BuildError::io(context()))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Gives a file the text that it had before it was sent, or else it would be another one in each build.
+/// Restores a file's original contents and modification time, so that it does not differ between builds.
 fn restore(tree: &Tree, path: &Path, text: &str) -> Result<()> {
     let context = || format!("write {}", path.display());
     let walk = tree.walk(path, true).map_err(BuildError::io(context()))?;

@@ -1,4 +1,4 @@
-//! Images that are done, and that no list has yet.
+//! Build results, which can be stored as images or exported.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use crate::entries::Entries;
 use crate::error::{BuildError, Result, blocking};
 use crate::image_state::ImageState;
 
-/// An image that was built.
+/// A built image in the node's image store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuiltImage {
-    /// Its id, or the digest of the index if it is for several platforms and has a name.
+    /// Image ID, or the index digest for a tagged multi-platform image.
     pub id: String,
-    /// Its names in their short form.
+    /// Image names in familiar form.
     pub names: Vec<String>,
 }
 
-/// The files and the configuration of an image. They stay on the node as long as this does. Clones are the same one.
+/// Layers and configuration of a built image. The layers are retained on the node until all clones are dropped.
 #[derive(Clone)]
 pub struct BuildResult {
     pub(crate) images: ImageStore,
@@ -29,21 +29,21 @@ pub struct BuildResult {
     pub(crate) state: Arc<ImageState>,
 }
 
-/// The files of an image, and the folder that they get into. It has no name if they are all there is.
+/// An output subdirectory and the image filesystem to export into it. The path is empty for a single-platform result.
 pub type PlatformTree = (PathBuf, Tree);
 
 impl BuildResult {
-    /// Adds it to the images of the node, under these names.
+    /// Adds the image to the image store and tags it with `names`.
     pub async fn store(&self, names: &[String]) -> Result<BuiltImage> {
         let ImageParts { new, layers, history } = self.parts();
         let image = self.images.assemble(new, layers, history).await?;
         self.tag(image.id, names).await
     }
 
-    /// Adds images for several platforms to those of the node, and gives them these names together.
+    /// Adds one image per platform to the image store and tags their index with `names`.
     pub async fn store_all(results: &[Self], names: &[String]) -> Result<BuiltImage> {
         let [first, _, ..] = results else {
-            let no_images = || BuildError::Rejected("there is no image to name".to_owned());
+            let no_images = || BuildError::Rejected("no image to store".to_owned());
             return results.first().ok_or_else(no_images)?.store(names).await;
         };
         let (mut manifests, mut native_id) = (Vec::new(), None);
@@ -64,7 +64,7 @@ impl BuildResult {
         Ok(BuiltImage { id: digest, names })
     }
 
-    /// Gives an image of the node more names.
+    /// Adds tags to a stored image.
     async fn tag(&self, image: String, names: &[String]) -> Result<BuiltImage> {
         let mut built = BuiltImage { id: image, names: Vec::new() };
         for name in names {
@@ -74,14 +74,13 @@ impl BuildResult {
         Ok(built)
     }
 
-    /// Writes images, one for each platform, as an archive that has them by these names. Gives the digest of their manifest or
-    /// index.
+    /// Writes one image per platform to an archive under `names`. Returns the manifest or index digest.
     pub async fn export(
         results: &[Self],
         names: &[String],
         output: impl Write + Send + 'static,
     ) -> Result<String> {
-        let no_images = || BuildError::Rejected("there is no image to write".to_owned());
+        let no_images = || BuildError::Rejected("no image to export".to_owned());
         let images = &results.first().ok_or_else(no_images)?.images;
         Ok(images.export(results.iter().map(Self::parts).collect(), names, output).await?)
     }
@@ -94,12 +93,12 @@ impl BuildResult {
         ImageParts { new, layers, history }
     }
 
-    /// What it is for.
+    /// Returns the image's platform.
     pub fn platform(&self) -> Platform {
         self.state.platform.clone().unwrap_or_else(Platform::host)
     }
 
-    /// The files of images. Those for several platforms have a folder each.
+    /// Returns the filesystems of the images. Multi-platform results get one subdirectory per platform.
     pub async fn files(results: &[Self]) -> Result<Vec<PlatformTree>> {
         let mut parts = Vec::new();
         for result in results {
@@ -114,7 +113,7 @@ impl BuildResult {
         Ok(parts)
     }
 
-    /// Writes all files of images as one archive.
+    /// Writes the filesystems of the images as a single tar archive.
     pub async fn write_tar(results: &[Self], output: impl Write + Send + 'static) -> Result<()> {
         let parts = Self::files(results).await?;
         blocking(move || {

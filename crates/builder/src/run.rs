@@ -1,4 +1,4 @@
-//! `RUN`: a command changes the files of the image, in a container of its own.
+//! The `RUN_DURATION` instruction, which executes a command in a new container.
 
 use std::path::PathBuf;
 
@@ -18,19 +18,19 @@ use crate::events::EventKind;
 use crate::mounts::Mounts;
 use crate::stage::Stage;
 
-/// The name that a command finds its machine by. An id would make images differ that are built alike.
+/// Fixed hostname. The container ID would make builds non-reproducible.
 const HOSTNAME: &str = "build";
-/// The file of a document that names its own interpreter.
+/// Path of a heredoc script that starts with a shebang.
 const SCRIPT_PATH: &str = "/dev/shm/script";
 
-/// A command, and the document that it runs as a program.
+/// Command arguments, and the heredoc to execute if it is a script.
 struct Invocation {
     args: Vec<String>,
     script: Option<String>,
 }
 
 impl Stage {
-    /// Carries an instruction out. Gives whether it was made before.
+    /// Executes a `RUN_DURATION` instruction. Returns whether it was cached.
     pub(crate) async fn run(&mut self, run: Run) -> Result<bool> {
         let settings = self.settings(&run)?;
         let mut key = CacheKey::new("run").with(self.state.chain_id());
@@ -71,12 +71,12 @@ impl Stage {
         Ok(false)
     }
 
-    /// Variables of `ARG`.
+    /// Returns the `ARG` variables as `NAME=value`.
     fn arguments(&self) -> Vec<String> {
         self.state.arguments.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    /// Those that the client has said for all commands. What the file says counts more.
+    /// Returns the client's proxy variables, except any that the Dockerfile sets.
     fn proxies(&self) -> impl Iterator<Item = String> {
         let is_unset =
             |name: &str| !self.has_variable(name) && !self.state.arguments.contains_key(name);
@@ -98,7 +98,7 @@ impl Stage {
             Some("host") => return Err(BuildError::NotEntitled(Entitlement::NetworkHost)),
             Some(other) => {
                 let message =
-                    format!("unsupported network mode \"{other}\": want default, none or host");
+                    format!("unsupported network mode \"{other}\": expected default, none or host");
                 return Err(BuildError::Rejected(message));
             }
         }
@@ -126,7 +126,7 @@ impl Stage {
                 let args = self.state.command_args(Command::Shell(content.clone()));
                 Invocation { args, script: None }
             }
-            // The shell reads them as it does in a script.
+            // Pass the heredocs inline for the shell to interpret.
             None => {
                 let heredocs = run
                     .heredocs
@@ -138,7 +138,7 @@ impl Stage {
         }
     }
 
-    /// Runs a command, and gives the layer of what it has changed.
+    /// Runs a command and returns the layer with its changes, if any.
     async fn execute(
         &self,
         args: Vec<String>,
@@ -158,14 +158,14 @@ impl Stage {
             resources: request.resources.clone(),
             ulimits: request.ulimits.clone(),
             shm_size: request.shm_size,
-            // People are told everything already.
+            // No log is needed, because the output is streamed as events.
             log: LogLimits { max_size: 0, ..LogLimits::default() },
             ..ContainerSpec::default()
         };
         let mut layers = self.session.images().unpacked_layers(&self.state.layers).await?;
         layers.reverse();
         let config = &self.state.config;
-        // Volumes would take away what the command writes there.
+        // Omit the image's volumes, because data written to them would be missing from the layer.
         let config = ImageConfig {
             env: config.env.clone(),
             user: config.user.clone(),
@@ -199,7 +199,7 @@ impl Stage {
     }
 }
 
-/// A container that is removed also if the build is given up.
+/// Removes the container on drop, for example if the build is canceled.
 struct ContainerGuard {
     containers: Containers,
     id: Option<String>,
@@ -221,7 +221,7 @@ impl Drop for ContainerGuard {
         let containers = self.containers.clone();
         runtime.spawn(async move {
             if let Err(error) = containers.remove(&id, true, RemoveVolumes::Anonymous).await {
-                tracing::warn!(container = id, %error, "could not remove the container of a build");
+                tracing::warn!(container = id, %error, "failed to remove build container");
             }
         });
     }

@@ -1,4 +1,4 @@
-//! One build, as all its stages share it, and what all builds of a node share.
+//! State shared by the stages of one build, and by all builds on a node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -18,14 +18,14 @@ use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext, Request};
 use crate::variables::GlobalArgs;
 
-/// What all builds of a node share.
+/// State shared by all builds on a node.
 pub(crate) struct Inner {
     pub engine: Engine,
     pub containers: Containers,
-    /// The folder of what `RUN --mount=type=cache` keeps.
+    /// Root directory of the cache mounts.
     pub caches: PathBuf,
     pub empty_steps: EmptyStepCache,
-    /// Who uses which of these caches alone.
+    /// Locks for exclusive use of cache mounts.
     pub locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -42,10 +42,10 @@ impl Inner {
     }
 }
 
-/// One build.
+/// State of a single build.
 pub(crate) struct BuildSession {
     pub builder: Arc<Inner>,
-    /// What the image is for.
+    /// Target platform.
     pub platform: Platform,
     pub request: Request,
     pub context: Context,
@@ -54,17 +54,17 @@ pub(crate) struct BuildSession {
     pub global: GlobalArgs,
     pub cache: Cache,
     pub lease: Arc<LayerLease>,
-    /// The time that everything is to have, in seconds since 1970.
+    /// Value of `SOURCE_DATE_EPOCH`, in seconds since the Unix epoch.
     pub epoch: Option<u64>,
-    /// When the build began, in seconds since 1970.
+    /// Start time in seconds since the Unix epoch.
     pub started_at: u64,
-    /// The number of all steps.
+    /// Total number of steps.
     pub total_steps: usize,
-    /// Bytes of the texts of all stages.
+    /// Total metadata size of all stages in bytes.
     pub metadata_size: Mutex<usize>,
-    /// The stages that are made, once they are there.
+    /// Results of the planned stages, set as each stage completes.
     pub stages: BTreeMap<usize, watch::Sender<Option<Arc<ImageState>>>>,
-    /// The other stages. What a base image has for those that are built on it may turn out to need one.
+    /// Unplanned stages, which are built on demand if an `ONBUILD` trigger references them.
     pub lazy_stages: BTreeMap<usize, OnceCell<Arc<ImageState>>>,
 }
 
@@ -73,17 +73,17 @@ impl BuildSession {
         self.builder.engine.images()
     }
 
-    /// What the client means by a name of an image, if it has said so.
+    /// Returns the named context that overrides the image `name`, if any.
     pub fn named_context(&self, name: &str) -> Option<&NamedContext> {
         self.request.contexts.get(name.strip_suffix(":latest").unwrap_or(name))
     }
 
-    /// Seconds since 1970 for new files.
+    /// Returns the timestamp for new files, in seconds since the Unix epoch.
     pub fn time(&self) -> u64 {
         self.epoch.unwrap_or(self.started_at)
     }
 
-    /// The time in RFC 3339 for what is made now.
+    /// Returns the creation time for a new layer, in RFC 3339 format.
     pub fn created(&self) -> String {
         match self.epoch.and_then(|epoch| i64::try_from(epoch).ok()) {
             Some(epoch) => jiff::Timestamp::from_second(epoch).unwrap_or_default().to_string(),
@@ -91,10 +91,10 @@ impl BuildSession {
         }
     }
 
-    /// Waits for a stage.
+    /// Waits for a stage to complete.
     pub async fn stage(&self, index: usize) -> Result<Arc<ImageState>> {
         let Some(stage) = self.stages.get(&index) else {
-            let message = format!("stage {index} is not made for this target");
+            let message = format!("stage {index} is not part of the build for this target");
             return Err(BuildError::Rejected(message));
         };
         let mut stage = stage.subscribe();

@@ -1,4 +1,4 @@
-//! Finds what an instruction copies: paths and patterns in a tree of files.
+//! Resolves the source paths and glob patterns of `BACKUP_FILE` and `ADD`.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -9,31 +9,31 @@ use swarm_engine::image::{Node, Tree};
 
 use crate::error::{BuildError, Result};
 
-/// Most files that a pattern may stand for.
+/// Maximum number of files that a pattern may match.
 const MAX_MATCHES: usize = 1_000_000;
-/// Most looks at a file or folder for one pattern. Each takes some bytes, and a pattern may come to one place with any part of it
-/// left.
+/// Maximum number of search states per pattern, which bounds memory use. A path can be visited once for every suffix of
+/// the pattern.
 const MAX_VISITS: usize = 5_000_000;
-/// Most bytes of a path or pattern: the kernel's limit for paths.
+/// Maximum length of a path or pattern in bytes, matching the kernel's limit.
 const MAX_PATH: usize = 4096;
-/// Stands for folders of any number, one in another.
+/// Matches any number of nested directories.
 const GLOBSTAR: &str = "**";
 
-/// A file or folder to copy.
+/// A file or directory to copy.
 #[derive(Debug, Clone)]
 pub struct SourceMatch {
-    /// Links to it are followed.
+    /// The matched node, with symlinks followed.
     pub node: Node,
-    /// Its path as it was asked for, without the part before `/./`.
+    /// The requested path, without the prefix before `/./`.
     pub path: PathBuf,
 }
 
-/// Finds what a path or pattern stands for. Nothing outside of the tree is found. Blocks.
+/// Returns the matches of a path or pattern, never escaping `tree`. Performs blocking I/O.
 pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
     if pattern.len() > MAX_PATH {
         let length = pattern.len();
         return Err(BuildError::Rejected(format!(
-            "a path of {length} bytes cannot be copied: at most {MAX_PATH} fit"
+            "source path is too long: {length} bytes, the maximum is {MAX_PATH}"
         )));
     }
     let context = || format!("find {pattern}");
@@ -53,7 +53,7 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
         matches = search.matches;
     }
     if matches.is_empty() && !Glob::has_wildcards(pattern) {
-        let message = format!("\"{pattern}\": not found, or left out by .dockerignore");
+        let message = format!("\"{pattern}\": not found or excluded by .dockerignore");
         return Err(BuildError::Rejected(message));
     }
     Ok(matches)
@@ -62,15 +62,14 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
 struct Search<'a> {
     tree: &'a Tree,
     matches: Vec<SourceMatch>,
-    /// The numbers of places where it was. A pattern may lead there in very many ways.
+    /// IDs of the visited paths, used for deduplication because a pattern can reach a path many times.
     path_ids: HashMap<PathBuf, usize>,
-    /// Names at the beginning that are no part of what is kept.
+    /// Number of leading components to strip from matched paths.
     skipped: usize,
 }
 
 impl Search<'_> {
-    /// Looks for `names` below the root. What is still to be looked at is in a list: folders may be deeper in one another than
-    /// calls can be.
+    /// Searches for `names` under `root`. Uses an explicit stack because deep directory trees could overflow the call stack.
     fn run(&mut self, root: Node, names: &[String]) -> std::io::Result<()> {
         let (mut visited, mut stack) = (HashSet::new(), vec![(root, names, PathBuf::new())]);
         while let Some((node, names, path)) = stack.pop() {
@@ -80,7 +79,7 @@ impl Search<'_> {
                 continue;
             }
             if visited.len() > MAX_VISITS {
-                return Err(std::io::Error::other("the pattern leads to too many places"));
+                return Err(std::io::Error::other("pattern visits too many paths"));
             }
             let Some((name, rest)) = names.split_first() else {
                 self.add_match(node, &path)?;
@@ -89,11 +88,11 @@ impl Search<'_> {
             if !node.is_dir() {
                 continue;
             }
-            // The last one is looked at first.
+            // Push in reverse, so that children are visited in order.
             for (child_name, child) in self.children(&node, name)?.into_iter().rev() {
                 let path = path.join(child_name);
                 match name == GLOBSTAR {
-                    // A link could lead back up.
+                    // A symlink to an ancestor would create a cycle.
                     true if child.path.starts_with(&node.path) && child.is_dir() => {
                         stack.push((child, names, path));
                     }
@@ -110,7 +109,7 @@ impl Search<'_> {
 
     fn add_match(&mut self, node: Node, path: &Path) -> std::io::Result<()> {
         if self.matches.len() >= MAX_MATCHES {
-            let message = format!("the pattern stands for more than {MAX_MATCHES} files");
+            let message = format!("pattern matches more than {MAX_MATCHES} files");
             return Err(std::io::Error::other(message));
         }
         let path = path.iter().skip(self.skipped).collect();
@@ -118,7 +117,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// What a name or pattern stands for in a folder.
+    /// Returns the entries in a directory that match a name or pattern.
     fn children(&self, dir: &Node, name: &str) -> std::io::Result<Vec<(OsString, Node)>> {
         let names: Vec<OsString> = match Glob::has_wildcards(name) {
             true => {
@@ -132,7 +131,7 @@ impl Search<'_> {
         names.into_iter().filter_map(|name| child(name).transpose()).collect()
     }
 
-    /// What has this name in a folder, or what a link there leads to.
+    /// Returns the named entry of a directory, following symlinks.
     fn child(&self, dir: &Node, name: &OsStr) -> std::io::Result<Option<Node>> {
         let child = Tree::child(dir, name)?;
         match &child {
@@ -176,7 +175,7 @@ mod tests {
         assert_eq!(paths("."), [""]);
         assert_eq!(paths("*.none"), Vec::<String>::new());
         assert_eq!(find(&tree, "link").unwrap()[0].node.path, Path::new("/x.txt"));
-        // There are more ways through these folders than anybody can go.
+        // A naive search would take exponential time on this tree.
         let deep = vec!["d"; 60].join("/");
         fs::create_dir_all(dir.path().join(&deep)).unwrap();
         fs::write(dir.path().join(&deep).join("end"), "").unwrap();

@@ -1,4 +1,4 @@
-//! Makes one stage of a Dockerfile, step by step.
+//! Executes the steps of one Dockerfile stage.
 
 use std::io::{self, PipeWriter};
 use std::path::Path;
@@ -21,29 +21,29 @@ use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
 use crate::session::BuildSession;
 
-/// Most bytes of the configurations and histories of all stages. Those of large builds have some megabytes.
+/// Maximum total size in bytes of the configuration and history of all stages. Large builds use a few megabytes.
 const MAX_METADATA_SIZE: usize = 256 << 20;
 
-/// Digits of an id by which a base image is found. Fewer are a name, as in `FROM ada`.
+/// Minimum length of a base image ID. Shorter strings are names, as in `FROM ada`.
 const MIN_ID_LEN: usize = 12;
 
-/// A stage while it is made.
+/// A stage being built.
 pub(crate) struct Stage {
     pub session: Arc<BuildSession>,
-    /// Its place in the file.
+    /// Index of the stage in the Dockerfile.
     pub index: usize,
-    /// Places of the stages that its instructions name.
+    /// Indexes of the stages that this stage references.
     pub needs: Vec<usize>,
-    /// The number of the next step among all.
+    /// Build-wide number of the next step.
     pub next_step: usize,
     pub state: ImageState,
-    /// Bytes of its texts, as they were measured last.
+    /// Metadata size in bytes at the last measurement.
     pub metadata_size: usize,
     pub progress: ProgressWriter,
 }
 
 impl Stage {
-    /// Makes all of it.
+    /// Builds the stage and returns the resulting image state.
     pub async fn build(mut self, planned: &PlannedStage) -> Result<ImageState> {
         let session = self.session.clone();
         let stage = &session.file.stages[self.index];
@@ -58,7 +58,7 @@ impl Stage {
         Ok(self.state)
     }
 
-    /// Another stage, which this one begins with or takes files from.
+    /// Returns the result of another stage, building it on demand if it was not planned.
     async fn dependency(&self, index: usize) -> Result<Arc<ImageState>> {
         match self.session.lazy_stages.get(&index) {
             None => self.session.stage(index).await,
@@ -118,7 +118,8 @@ impl Stage {
         self.run_triggers(stage.line).await
     }
 
-    /// Notes how long the draft is now. All of them stay until the build ends, and a few lines make each one long.
+    /// Updates the build's metadata size and enforces the limit. All stages remain in memory until the build finishes,
+    /// and a few lines can inflate each one.
     fn update_metadata_size(&mut self) -> Result<()> {
         let length = self.state.metadata_size();
         let mut total = self.session.metadata_size.lock();
@@ -127,13 +128,13 @@ impl Stage {
             0..=MAX_METADATA_SIZE => Ok(()),
             _ => {
                 let message =
-                    format!("the texts of all stages are longer than {MAX_METADATA_SIZE} bytes");
+                    format!("total image metadata of all stages exceeds {MAX_METADATA_SIZE} bytes");
                 Err(BuildError::Rejected(message))
             }
         }
     }
 
-    /// Carries out what the base has for those that are built on it.
+    /// Executes the `ONBUILD` triggers of the base image.
     async fn run_triggers(&mut self, line: usize) -> Result<()> {
         let triggers = std::mem::take(&mut self.state.config.on_build);
         if !triggers.is_empty() {
@@ -145,12 +146,12 @@ impl Stage {
         Ok(())
     }
 
-    /// Begins with the files of a folder.
+    /// Uses the files of a named context as the base layer.
     async fn add_files(&mut self, files: &Context, created_by: &str) -> Result<()> {
         let (tree, now, max_mtime) = (files.tree(), self.session.time(), self.session.epoch);
         let (entries, key) = blocking(move || {
             let mut entries = Entries::new(Tree::default(), now);
-            if let Some(root) = tree.root().map_err(BuildError::io("read a context"))? {
+            if let Some(root) = tree.root().map_err(BuildError::io("read build context"))? {
                 entries.add_dir_contents(&root, Path::new("/"))?;
             }
             let mut key = CacheKey::new("files");
@@ -162,7 +163,7 @@ impl Stage {
         self.add_layer(key, created_by.to_owned(), write).await.map(drop)
     }
 
-    /// An image of this node, or of its registry.
+    /// Returns an image from the local store, pulling it if necessary.
     async fn resolve_image(&self, name: &str, platform: &Platform) -> Result<Image> {
         let (session, images) = (&self.session, self.session.images());
         let name = match session.named_context(name) {
@@ -186,7 +187,7 @@ impl Stage {
                 self.progress.emit(EventKind::Pulling(name.to_owned())).await;
                 let auth =
                     session.credentials.registry_auth(&Reference::parse(name)?.registry).await;
-                // Whoever runs the image goes on running the one for this machine.
+                // Do not tag a foreign-platform image, so that the name keeps referring to the native image.
                 let unnamed = !is_same_platform(platform, &Platform::host());
                 let platform = Some(platform.clone());
                 let options = PullOptions { auth, platform, unnamed, ..PullOptions::default() };
@@ -197,7 +198,7 @@ impl Stage {
         Ok(image)
     }
 
-    /// Where this stage looks for steps that were made before.
+    /// Returns the cache to use for this stage.
     fn cache(&self) -> &Cache {
         let name = self.session.file.stages[self.index].name.as_ref();
         let mut uncached = self.session.request.no_cache_stages.iter();
@@ -230,7 +231,7 @@ impl Stage {
         self.update_metadata_size()
     }
 
-    /// Carries out what changes no file. Gives whether that was done before.
+    /// Applies an instruction that changes no files. Returns whether it was cached.
     fn apply_config(
         &mut self,
         instruction: Instruction,
@@ -269,7 +270,7 @@ impl Stage {
         .await
     }
 
-    /// Makes a folder for the image's user.
+    /// Creates a directory owned by the image's user.
     async fn create_dir(&mut self, path: &str, created_by: String) -> Result<bool> {
         let (tree, path, now) =
             (self.tree().await?, self.state.resolve_path(path), self.session.time());
@@ -286,7 +287,7 @@ impl Stage {
         self.add_layer(key, created_by, write).await
     }
 
-    /// Adds the layer that `write` writes, or the one that was made with the same key. Gives whether it was the latter.
+    /// Adds the cached layer for `key`, or creates a layer with `write`. Returns whether it was cached.
     pub async fn add_layer(
         &mut self,
         key: CacheKey,
@@ -303,17 +304,17 @@ impl Stage {
         Ok(false)
     }
 
-    /// Completes the key of a step that makes a layer.
+    /// Finalizes the cache key of a step that produces a layer.
     pub fn finish_key(&self, finish_key: CacheKey) -> String {
         let key = finish_key.with(format!("{:?}", self.session.epoch));
-        // A stage that is for this machine is the same one for images of all platforms.
+        // A stage for the host platform is shared by the builds for all target platforms.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
             platform if is_same_platform(platform, &Platform::host()) => key.finish(),
             other => key.with(other.to_string()).finish(),
         }
     }
 
-    /// Takes over what was made with the same key, if anything was.
+    /// Applies the cached step for `key`. Returns whether there was one.
     pub async fn apply_cached(&mut self, key: &str, created_by: &str) -> Result<bool> {
         let Some(cached) = self.cache().find(self.session.images(), key).await? else {
             return Ok(false);
@@ -321,7 +322,7 @@ impl Stage {
         if cached.has_layer
             && let Some(layer) = cached.layers.last()
         {
-            // It may have been made on other layers.
+            // The layer may have been built on different parents.
             let parent = self.state.layers.last().map(|layer| layer.chain_id.as_str());
             let chain_id = Layer::compute_chain_id(parent, &layer.diff_id);
             self.state.layers.push(Layer { chain_id, ..layer.clone() });
@@ -332,7 +333,7 @@ impl Stage {
         Ok(true)
     }
 
-    /// Adds a layer that was just made, and has the next builds find it.
+    /// Adds a newly built layer and records the step in the build cache.
     pub async fn commit_step(
         &mut self,
         key: String,
@@ -359,15 +360,16 @@ impl Stage {
         Ok(self.session.images().cache_step(step).await?)
     }
 
-    /// The files of the image so far.
+    /// Returns the current filesystem of the stage.
     pub async fn tree(&self) -> Result<Tree> {
         Ok(Tree::new(self.session.images().unpacked_layers(&self.state.layers).await?))
     }
 
-    /// The files of another stage or image.
+    /// Returns the filesystem of another stage, a named context or an image.
     pub async fn source_tree(&self, name: &str) -> Result<Tree> {
         let file = &self.session.file;
-        // What the base has for those that are built on it may name a later stage too. That could wait for this one.
+        // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and deadlock. Only allow
+        // planned dependencies.
         let later =
             || file.find_source_stage(name, self.index).filter(|index| self.needs.contains(index));
         let stage = file.find_stage(name, self.index).or_else(later);
@@ -381,7 +383,7 @@ impl Stage {
     }
 }
 
-/// Whether a path is one of these or above one.
+/// Returns `path` and its ancestors that do not exist in `tree`.
 pub(crate) fn missing_paths(tree: &Tree, path: &Path) -> Result<Vec<std::path::PathBuf>> {
     let context = format!("find {} in the image", path.display());
     let walk = tree.walk(path, true).map_err(BuildError::io(context))?;

@@ -1,4 +1,4 @@
-//! What builds have left for later ones, and how that is removed.
+//! Build cache disk usage and pruning.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,31 +13,31 @@ use crate::builder::Builder;
 use crate::error::{BuildError, Result, blocking};
 use crate::mounts::{CONTENT_DIR, ID_FILE};
 
-/// Something that is kept.
+/// A build cache record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
     pub id: String,
-    /// Whether it is the folder of a cache, and not a step.
+    /// Whether this is a cache mount rather than a step.
     pub is_cache_mount: bool,
-    /// The instruction, or the name of the cache.
+    /// The instruction, or the ID of the cache mount.
     pub description: String,
     pub size: u64,
-    /// Whether an image has it too, so that its removal frees nothing.
+    /// Whether an image also references the layer, so that pruning it frees no space.
     pub is_shared: bool,
-    /// Seconds since 1970.
+    /// Creation time in seconds since the Unix epoch.
     pub created: u64,
-    /// Seconds since 1970.
+    /// Time of last use in seconds since the Unix epoch.
     pub last_used: u64,
     pub usage_count: u64,
 }
 
 impl Builder {
-    /// All that is kept.
+    /// Lists all build cache records.
     pub async fn usage(&self) -> Result<Vec<Usage>> {
         let images = self.inner.engine.images();
         let mut image_layers = BTreeSet::new();
         for summary in images.list().await? {
-            // One that was removed meanwhile has no layers any more.
+            // Skip images that were removed concurrently.
             if let Ok(image) = images.get(&summary.id).await {
                 image_layers.extend(image.layers.into_iter().map(|layer| layer.digest));
             }
@@ -58,7 +58,7 @@ impl Builder {
         Ok(records)
     }
 
-    /// Removes what passes. Gives the ids, and the number of bytes that were freed.
+    /// Removes the records that match `filter`. Returns their IDs and the number of bytes freed.
     pub async fn prune(&self, filter: impl Fn(&Usage) -> bool) -> Result<(Vec<String>, u64)> {
         let (dirs, steps): (Vec<Usage>, Vec<Usage>) =
             self.usage().await?.into_iter().filter(filter).partition(|usage| usage.is_cache_mount);
@@ -66,12 +66,12 @@ impl Builder {
         let images = self.inner.engine.images();
         let (mut ids, mut freed) = images.prune_steps(move |step| keys.contains(&step.key)).await?;
         for Usage { id, size, .. } in dirs {
-            // One that a build uses stays.
+            // Skip cache mounts that are in use.
             let Ok(lock) = self.inner.cache_lock(&id).try_lock_owned() else { continue };
             let dir = self.inner.caches.join(&id);
             let removal = blocking(move || {
                 let _lock = lock;
-                swarm_engine::remove_dir(&dir).map_err(BuildError::io("remove a build cache"))
+                swarm_engine::remove_dir(&dir).map_err(BuildError::io("remove cache mount"))
             });
             removal.await?;
             ids.push(id);
@@ -80,7 +80,7 @@ impl Builder {
         Ok((ids, freed))
     }
 
-    /// Forgets the steps that were not used for longest, until the others have at most so many bytes that no image has.
+    /// Removes the least recently used records until the unshared records total at most `max_size` bytes.
     pub async fn trim(&self, max_size: u64) -> Result<(Vec<String>, u64)> {
         let total: u64 =
             self.inner.engine.images().cached_steps().iter().map(CachedStep::size).sum();
@@ -100,9 +100,9 @@ impl Builder {
     }
 }
 
-/// The folders of `RUN --mount=type=cache`.
+/// Lists the directories of `RUN_DURATION --mount=type=cache`.
 fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
-    let context = || "list the build caches";
+    let context = || "list cache mounts";
     let entries = match fs::read_dir(caches) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(BuildError::io(context()))?,

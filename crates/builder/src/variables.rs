@@ -1,11 +1,12 @@
-//! Variables of a Dockerfile, and who may see them.
+//! Dockerfile build arguments and their scope.
 
 use std::collections::BTreeMap;
 
 use swarm_dockerfile::{Argument, Budget, Dockerfile, ParseError};
 use swarm_engine::image::Platform;
 
-/// Variables that commands get without an `ARG`. They change nothing of what a step makes, so they are no part of its key.
+/// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so they are excluded
+/// from its cache key.
 const PROXIES: [&str; 10] = [
     "HTTP_PROXY",
     "http_proxy",
@@ -19,15 +20,15 @@ const PROXIES: [&str; 10] = [
     "all_proxy",
 ];
 
-/// The time that the image and all its files say at most, in seconds since 1970.
+/// Build argument that clamps image and file timestamps, in seconds since the Unix epoch.
 const EPOCH: &str = "SOURCE_DATE_EPOCH";
 
-/// Variables that are known before the first stage.
+/// Variables in the global scope, before the first stage.
 #[derive(Debug, Clone, Default)]
 pub struct GlobalArgs {
-    /// What whoever builds has said.
+    /// Build arguments from the client.
     build_args: BTreeMap<String, String>,
-    /// Those of the platform, and those above the first `FROM`.
+    /// Platform variables and the `ARG`s before the first `FROM`.
     declared: BTreeMap<String, String>,
 }
 
@@ -65,23 +66,23 @@ impl GlobalArgs {
         Ok(global)
     }
 
-    /// For the names of base images.
+    /// Looks up a variable for use in `FROM`.
     pub fn get(&self, name: &str) -> Option<String> {
         self.declared.get(name).cloned()
     }
 
-    /// The value that `ARG` gives a variable of a stage. `default` has no variables any more.
+    /// Returns the value of a stage's `ARG`. `default` must already be expanded.
     pub fn argument(&self, argument: &Argument, default: Option<String>) -> Option<String> {
         let provided = self.build_args.get(&argument.name).cloned();
         provided.or(default).or_else(|| self.get(&argument.name))
     }
 
-    /// Those that commands get although no `ARG` names them.
+    /// Returns the proxy variables, which need no `ARG`.
     pub fn proxies(&self) -> impl Iterator<Item = (&String, &String)> {
         self.build_args.iter().filter(|(name, _)| PROXIES.contains(&name.as_str()))
     }
 
-    /// What was said, and no `ARG` of the file asks for.
+    /// Returns the build arguments that no `ARG` declares.
     pub fn unused(&self, file: &Dockerfile) -> Vec<String> {
         let is_global = |text: &str| file.arguments.iter().any(|argument| argument.name == text);
         let in_stage = |text: &str| {
@@ -97,10 +98,12 @@ impl GlobalArgs {
         unused.map(str::to_owned).collect()
     }
 
-    /// See [`EPOCH`].
+    /// Parses [`EPOCH`], if set.
     pub fn epoch(&self) -> Result<Option<u64>, String> {
         let text = self.build_args.get(EPOCH).filter(|text| !text.is_empty());
-        let invalid = |text: &String| format!("invalid {EPOCH} '{text}': want seconds since 1970");
+        let invalid = |text: &String| {
+            format!("invalid {EPOCH} '{text}': expected a Unix timestamp in seconds")
+        };
         text.map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 }

@@ -1,6 +1,6 @@
-//! Reports the BuildKit calls that change something, for the audit log.
+//! Reports mutating BuildKit calls to the audit log.
 //!
-//! Calls of the `Control` service are reported unless they are listed as exempt, so a new one cannot be forgotten.
+//! Calls of the `Control` service are reported unless they are listed as exempt, so new methods are audited by default.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ use tower::ServiceExt;
 
 const CONTROL: &str = "/moby.buildkit.v1.Control/";
 
-/// A call that has ended.
+/// A completed call.
 #[derive(Debug)]
 pub struct AuditedCall {
     /// The audit action, such as `build_image`.
@@ -36,7 +36,7 @@ struct ImageNames(Arc<OnceLock<Vec<String>>>);
 #[derive(Clone, Copy)]
 pub struct NoEffect;
 
-/// Reports its call on drop, so also if the call is cancelled.
+/// Reports its call on drop, which also covers canceled calls.
 struct Pending {
     auditor: Auditor,
     action: &'static str,
@@ -71,7 +71,7 @@ fn classify(path: &str) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Names the images of the build that `request` starts.
+/// Records the image names of the build that `request` starts.
 pub fn set_images<T>(request: &tonic::Request<T>, names: impl Iterator<Item = String>) {
     if let Some(ImageNames(slot)) = request.extensions().get() {
         slot.get_or_init(|| names.collect());

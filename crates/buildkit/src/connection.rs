@@ -1,4 +1,4 @@
-//! HTTP/2 on a connection that a client has handed over. On some, the client calls the daemon; on others, the daemon the client.
+//! HTTP/2 over a hijacked connection. The daemon is the server on control connections and the client on session connections.
 
 use std::task::{Context, Poll};
 
@@ -15,16 +15,16 @@ use tower::{Service, service_fn};
 
 use crate::audit::{self, Auditor};
 
-/// Bytes that may be under way in one call, and in all of a connection: the files of a folder must not wait for each other.
+/// Flow control windows per stream and per connection, in bytes. They are large so that file transfers do not block each other.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// A connection of any kind.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
-/// Answers the client's calls until it has gone.
+/// Serves gRPC requests until the client disconnects.
 pub async fn serve(stream: impl Stream, routes: Routes, auditor: Auditor) {
     let service = service_fn(move |request| audit::serve(routes.clone(), auditor.clone(), request));
     let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -32,16 +32,17 @@ pub async fn serve(stream: impl Stream, routes: Routes, auditor: Auditor) {
         .initial_connection_window_size(CONNECTION_WINDOW)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     if let Err(error) = connection.await {
-        tracing::debug!(%error, "a connection of a build client ended early");
+        tracing::debug!(%error, "build client connection closed unexpectedly");
     }
 }
 
-/// Calls the client. Clones use the same connection.
+/// Channel for calling the client's session services. Clones share the connection.
 #[derive(Debug, Clone)]
 pub struct SessionChannel(SendRequest<Body>);
 
 impl SessionChannel {
-    /// Gives a caller, and what must run for as long as it is to work. That ends when the client goes.
+    /// Performs the HTTP/2 handshake. Returns the channel and a future that must be polled to drive the connection; it
+    /// completes when the client disconnects.
     pub async fn new(
         stream: impl Stream,
     ) -> hyper::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
@@ -52,7 +53,7 @@ impl SessionChannel {
             .await?;
         let driver = async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "the session of a build client ended early");
+                tracing::debug!(%error, "build client session closed unexpectedly");
             }
         };
         Ok((Self(sender), driver))

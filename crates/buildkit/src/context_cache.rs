@@ -1,4 +1,4 @@
-//! Folders of clients as they were built last, so that only what has changed is sent again.
+//! Cache of recently transferred build contexts, so that clients only resend changed files.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use swarm_engine::image::TempDir;
 
-/// Most folders that are kept. Files that have not changed since are the same ones on the disk.
+/// Maximum number of cached contexts. Unchanged files share their storage on disk.
 const MAX_CONTEXTS: usize = 8;
 
-/// The folders by their keys, the newest last.
+/// Contexts by shared key, oldest first.
 #[derive(Debug, Default)]
 pub struct ContextCache(Mutex<VecDeque<(String, Arc<TempDir>)>>);
 
@@ -19,7 +19,7 @@ impl ContextCache {
         entries.iter().find(|(entry_key, _)| entry_key == key).map(|(_, dir)| dir.clone())
     }
 
-    /// Keeps a folder in the place of the one before it.
+    /// Inserts a context, replacing any previous context with the same key.
     pub fn insert(&self, key: String, dir: Arc<TempDir>) {
         let mut entries = self.0.lock();
         entries.retain(|(entry_key, _)| *entry_key != key);
@@ -29,7 +29,7 @@ impl ContextCache {
         entries.push_back((key, dir));
     }
 
-    /// Lets all go.
+    /// Removes all contexts.
     pub fn clear(&self) {
         self.0.lock().clear();
     }

@@ -1,4 +1,4 @@
-//! The calls that begin a build and follow it: `moby.buildkit.v1.Control`.
+//! The `moby.buildkit.v1.Control` service, which starts and monitors builds.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,17 +29,17 @@ use crate::service::Service;
 use crate::session::SessionInfo;
 use crate::{audit, run_session, usage, worker};
 
-/// Bytes of a session that wait for the other side.
+/// Buffer size of a tunneled session in bytes.
 const SESSION_BUFFER_SIZE: usize = 256 << 10;
-/// The cache that is in an image itself. Ours always have it.
+/// Cache type that is embedded in the image. Images from this builder always include it.
 const INLINE: &str = "inline";
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Answers these calls.
+/// Implementation of the `Control` service.
 pub struct ControlService(pub Arc<Service>);
 
-/// A build for as long as its client waits for it.
+/// Terminates a job when its `Solve` call returns or is canceled.
 struct JobGuard {
     job: Arc<Job>,
     entry: Option<Entry<Arc<Job>>>,
@@ -49,7 +49,7 @@ impl Drop for JobGuard {
     fn drop(&mut self) {
         self.job.finish();
         let (entry, runtime) = (self.entry.take(), Handle::try_current());
-        // A client that asks late what has happened is still told.
+        // Keep the job registered for a while, so that a late status request still succeeds.
         if let Ok(runtime) = runtime {
             runtime.spawn(async move {
                 sleep(LOOKUP_TIMEOUT).await;
@@ -59,21 +59,21 @@ impl Drop for JobGuard {
     }
 }
 
-/// Refuses what is not built.
+/// Rejects unsupported features.
 fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
     let has_graph = request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
     let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
     let caches = request.cache.iter().flat_map(|cache| &cache.exports);
     let feature = if has_graph || !request.frontend.is_empty() {
-        "a build without a gateway".to_owned()
+        "building without the gateway API".to_owned()
     } else if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
-        "a policy for sources".to_owned()
+        "source policy".to_owned()
     } else if request.proxy_network {
-        "a network by a proxy".to_owned()
+        "proxy networking".to_owned()
     } else if let Some(name) = request.entitlements.iter().find(is_unsupported) {
-        format!("the entitlement {name}")
+        format!("entitlement {name}")
     } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE) {
-        format!("a cache of type {}", cache.r#type)
+        format!("cache type {}", cache.r#type)
     } else {
         return export::check(&request.exporters);
     };
@@ -87,7 +87,7 @@ impl Control for ControlService {
     type SessionStream = ResponseStream<BytesMessage>;
     type ListenBuildHistoryStream = ResponseStream<BuildHistoryEvent>;
 
-    /// Waits until the client has decided on a result, and makes what it wants of that.
+    /// Waits for the client to return a result, then exports it.
     async fn solve(
         &self,
         request: Request<SolveRequest>,
@@ -99,7 +99,7 @@ impl Control for ControlService {
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
         let entry = self.0.jobs.register(&job.id, job.clone());
         if entry.is_none() {
-            return Err(Status::already_exists(format!("a build {} goes on already", job.id)));
+            return Err(Status::already_exists(format!("build {} is already in progress", job.id)));
         }
         let _guard = JobGuard { job: job.clone(), entry };
         check(&request)?;
@@ -111,7 +111,7 @@ impl Control for ControlService {
             Some(Err(error)) => return Err(status(&error)),
             None => return Err(BuildkitError::Interrupted.into()),
         };
-        // End the job first, so that no step can start after the check.
+        // Terminate the job first, so that no step can start after the check.
         job.finish();
         let mut response = Response::new(SolveResponse { exporter_response });
         if !job.has_started.load(Ordering::SeqCst) {
@@ -127,18 +127,18 @@ impl Control for ControlService {
         let id = request.into_inner().r#ref;
         let job = self.0.jobs.find(&id).await;
         let updates = job.and_then(|job| job.progress.subscribe());
-        let updates =
-            updates.ok_or_else(|| BuildkitError::NotFound(format!("build {id} to follow")))?;
+        let updates = updates
+            .ok_or_else(|| BuildkitError::NotFound(format!("status stream of build {id}")))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(updates).map(Ok))))
     }
 
-    /// Opens a session that comes within another connection.
+    /// Opens a session tunneled through the control connection.
     async fn session(
         &self,
         request: Request<Streaming<BytesMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let info = SessionInfo::from_headers(&request.metadata().clone().into_headers());
-        let info = info.ok_or_else(|| Status::invalid_argument("the session has no id"))?;
+        let info = info.ok_or_else(|| Status::invalid_argument("missing session ID"))?;
         let (local, remote) = tokio::io::duplex(SESSION_BUFFER_SIZE);
         let (reader, mut writer) = split(remote);
         let mut inbound = request.into_inner();
@@ -151,7 +151,7 @@ impl Control for ControlService {
                     }
                 }
             };
-            // It ends with either side.
+            // Stop when either side closes.
             tokio::select! {
                 () = forward => {}
                 () = run_session(&service, info, local) => {}
@@ -195,13 +195,13 @@ impl Control for ControlService {
         &self,
         _: Request<BuildHistoryRequest>,
     ) -> Result<Response<Self::ListenBuildHistoryStream>, Status> {
-        Err(BuildkitError::Unsupported("the history of builds".to_owned()).into())
+        Err(BuildkitError::Unsupported("build history".to_owned()).into())
     }
 
     async fn update_build_history(
         &self,
         _: Request<UpdateBuildHistoryRequest>,
     ) -> Result<Response<UpdateBuildHistoryResponse>, Status> {
-        Err(BuildkitError::Unsupported("the history of builds".to_owned()).into())
+        Err(BuildkitError::Unsupported("build history".to_owned()).into())
     }
 }

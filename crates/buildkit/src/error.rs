@@ -1,4 +1,4 @@
-//! Why something could not be done for a build client, and how that is told: with the line of the Dockerfile where there is one.
+//! Errors returned to build clients, including the Dockerfile location if available.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,22 +18,22 @@ use crate::proto::{Any, rpc};
 pub enum BuildkitError {
     #[error("{}", error_message(.0))]
     Build(#[from] BuildError),
-    /// The client asks for something that is not built.
+    /// The client requested an unsupported feature.
     #[error("{0} is not supported by this daemon")]
     Unsupported(String),
-    #[error("invalid {name} \"{value}\": want {expected}")]
+    #[error("invalid {name} \"{value}\": expected {expected}")]
     Invalid { name: &'static str, value: String, expected: &'static str },
-    /// What the client names is not there, or was not there in time.
-    #[error("no {0}")]
+    /// A referenced object does not exist or was not registered in time.
+    #[error("{0} not found")]
     NotFound(String),
     #[error(transparent)]
     Receive(#[from] ReceiveError),
-    /// The client does not give what the build needs.
+    /// A call to the client's session failed.
     #[error("{}", .0.message())]
     Client(#[from] Status),
-    #[error("write the client's output: {0}")]
+    #[error("failed to write output to client: {0}")]
     Output(String),
-    #[error("read the files of the image: {0}")]
+    #[error("failed to read image files: {0}")]
     Read(#[from] io::Error),
     #[error("the build was interrupted")]
     Interrupted,
@@ -41,20 +41,20 @@ pub enum BuildkitError {
 
 pub type Result<T, E = BuildkitError> = std::result::Result<T, E>;
 
-/// Why a folder is refused.
+/// Errors that occur while receiving a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    #[error("the client sends {path:?}: {reason}")]
+    #[error("invalid file {path:?} from client: {reason}")]
     UnsafePath { path: String, reason: &'static str },
-    #[error("the client sends more than {0} files")]
+    #[error("client sent more than {0} files")]
     TooManyFiles(u32),
-    #[error("the client sends what was not asked for")]
+    #[error("client sent an unexpected packet")]
     UnexpectedPacket,
-    #[error("the client cannot send its files: {0}")]
+    #[error("client failed to send files: {0}")]
     Client(String),
-    #[error("the client has not sent all of its files")]
+    #[error("file transfer from client is incomplete")]
     Incomplete,
-    #[error("write {path:?}: {source}")]
+    #[error("failed to write {path:?}: {source}")]
     Write { path: PathBuf, source: io::Error },
 }
 
@@ -70,7 +70,7 @@ impl From<ParseError> for BuildkitError {
     }
 }
 
-/// What has failed. People and tools know commands that fail by these words.
+/// Formats a build error. Failed commands use BuildKit's wording, which users and tools rely on.
 fn error_message(error: &BuildError) -> String {
     match error.cause() {
         BuildError::Command { command, code } => {
@@ -80,10 +80,10 @@ fn error_message(error: &BuildError) -> String {
     }
 }
 
-/// The type of a detail by which clients show lines of a file.
+/// Type URL of the error detail that clients use to display source lines.
 const SOURCE_TYPE_URL: &str = "github.com/moby/buildkit/errdefs.Source+json";
 
-/// A Dockerfile as people know it.
+/// Name and contents of a Dockerfile, for error reports.
 #[derive(Debug, Clone, Default)]
 pub struct SourceFile {
     pub name: String,
@@ -91,10 +91,10 @@ pub struct SourceFile {
 }
 
 impl BuildkitError {
-    /// The answer to a call that has failed while this file was built.
+    /// Converts the error to a gRPC status, with the source location in `file` if available.
     pub fn status(&self, file: &SourceFile) -> Status {
         let code = match self {
-            // Clients show these without a word before them.
+            // Clients print `Unknown` errors without a prefix.
             Self::Build(_) | Self::Receive(_) | Self::Output(_) | Self::Read(_) => Code::Unknown,
             Self::Unsupported(_) => Code::Unimplemented,
             Self::Invalid { .. } => Code::InvalidArgument,
@@ -123,7 +123,7 @@ impl From<BuildkitError> for Status {
     }
 }
 
-/// An error with all its details.
+/// Converts a `google.rpc.Status` to a gRPC status, preserving its details.
 pub fn status(error: &rpc::Status) -> Status {
     let code = match Code::from_i32(error.code) {
         Code::Ok => Code::Unknown,

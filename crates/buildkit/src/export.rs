@@ -1,4 +1,4 @@
-//! What becomes of a result: an image of the node and of its registry, or files for the client.
+//! Exports a build result to the image store, a registry or the client.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::proto::control::Exporter;
 use crate::service::Service;
 use crate::session::Session;
 
-/// Options of an image that change nothing here: it is always in the list, and each node knows which registries are insecure.
+/// Image exporter options that are accepted. Most have no effect, because images are always stored and insecure
+/// registries are configured per node.
 const ACCEPTED_OPTIONS: [&str; 8] = [
     "name",
     "push",
@@ -25,20 +26,20 @@ const ACCEPTED_OPTIONS: [&str; 8] = [
     "prefer-image-digest",
     "tar",
 ];
-/// Steps of a push that wait to be told. Others are left out.
+/// Capacity of the push progress queue. Updates are dropped if it is full.
 const PROGRESS_QUEUE_SIZE: usize = 64;
 
-/// An output that a client may ask for.
+/// Exporter type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Image,
-    /// An image in an archive of its own.
+    /// An OCI or Docker image archive.
     ImageArchive,
     Dir,
     Archive,
 }
 
-/// Fails if one of these outputs is not built.
+/// Fails if any exporter or option is unsupported.
 pub fn check(exporters: &[Exporter]) -> Result<()> {
     exporters.iter().try_for_each(|exporter| kind(exporter).map(drop))
 }
@@ -49,20 +50,20 @@ fn kind(exporter: &Exporter) -> Result<Kind> {
         "oci" | "docker" => Kind::ImageArchive,
         "local" => return Ok(Kind::Dir),
         "tar" => return Ok(Kind::Archive),
-        other => return Err(BuildkitError::Unsupported(format!("output of type {other}"))),
+        other => return Err(BuildkitError::Unsupported(format!("output type {other}"))),
     };
     let mut options = exporter.attrs.iter().filter(|(_, value)| !value.is_empty());
     match options.find(|(name, _)| !ACCEPTED_OPTIONS.contains(&name.as_str())) {
-        Some((name, _)) => Err(BuildkitError::Unsupported(format!("{name} of an image"))),
+        Some((name, _)) => Err(BuildkitError::Unsupported(format!("image exporter option {name}"))),
         None if kind == Kind::ImageArchive && !is_set(exporter, "tar", true) => {
-            let feature = format!("{} output into a folder", exporter.r#type);
+            let feature = format!("{} output to a directory", exporter.r#type);
             Err(BuildkitError::Unsupported(feature))
         }
         None => Ok(kind),
     }
 }
 
-/// Whether an option is on.
+/// Returns the value of a boolean exporter option.
 fn is_set(exporter: &Exporter, name: &str, default: bool) -> bool {
     match exporter.attrs.get(name).map(String::as_str) {
         None | Some("") => default,
@@ -70,13 +71,13 @@ fn is_set(exporter: &Exporter, name: &str, default: bool) -> bool {
     }
 }
 
-/// Returns the image names that an output asks for.
+/// Returns the image names requested by an exporter.
 pub fn names(exporter: &Exporter) -> Vec<String> {
     let names = exporter.attrs.get("name").map(String::as_str).unwrap_or_default();
     names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// Makes all outputs of images, one for each platform, and gives what the client is told of them.
+/// Runs all exporters on the per-platform results and returns the exporter response.
 pub async fn export(
     service: &Service,
     job: &Job,
@@ -110,17 +111,17 @@ pub async fn export(
     Ok(response)
 }
 
-/// What clients are told of an image.
+/// Keys of the exporter response.
 const DIGEST_KEY: &str = "containerimage.digest";
 const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
 const NAME_KEY: &str = "image.name";
 
 async fn session(service: &Service, job: &Job) -> Result<Arc<Session>> {
     let session = service.sessions.find(&job.session).await;
-    session.ok_or_else(|| BuildkitError::NotFound("session of the client".into()))
+    session.ok_or_else(|| BuildkitError::NotFound("client session".into()))
 }
 
-/// Adds the result to the images of the node, and brings it to its registry if that is wanted.
+/// Stores the result as an image, and pushes it if requested.
 async fn export_image(
     service: &Service,
     job: &Job,
@@ -159,7 +160,7 @@ async fn export_image(
     Ok(response)
 }
 
-/// Brings an image to the registry that its name says, with the client's login. Gives the digest that it has there.
+/// Pushes an image with the client's credentials and returns its digest in the registry.
 async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> {
     let session = session(service, job).await?;
     let auth = session.registry_auth(&name.registry).await;
@@ -168,7 +169,7 @@ async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> 
     let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
     let on_progress = move |step: PushProgress| {
         if step.step != PushStep::Sending {
-            // People miss a line if it does not fit.
+            // Progress updates are best effort.
             let _ = sender.try_send(step);
         }
     };
@@ -185,7 +186,7 @@ async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> 
     Ok(task.finish(result).await?.digest)
 }
 
-/// A name with its registry.
+/// Returns the fully qualified name, including the registry.
 fn qualified_name(name: Reference) -> String {
     let tag = name.tag.unwrap_or_default();
     format!("{}/{}:{tag}", name.registry, name.repository)
@@ -203,8 +204,8 @@ mod tests {
         };
         for (kind, option, value, expected) in [
             ("snapshot", "name", "x", "type snapshot"),
-            ("moby", "compression", "zstd", "compression of an image"),
-            ("oci", "tar", "false", "oci output into a folder"),
+            ("moby", "compression", "zstd", "option compression"),
+            ("oci", "tar", "false", "oci output to a directory"),
         ] {
             let error = check(&[exporter(kind, option, value)]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

@@ -1,11 +1,11 @@
-//! Folders of files, as they go from the client to the daemon and back.
+//! Directory transfer between the client and the daemon.
 //!
-//! The side that has the files names them all, each with its attributes. The other side asks for the content of those that it
-//! does not have, by their numbers. So a folder that was sent before costs little more than its names.
+//! The sender lists all files with their attributes, and the receiver requests the contents of missing files by index.
+//! Resending an unchanged directory therefore transfers little more than the listing.
 //!
-//! - [`fetch`]: asks a session for a folder; [`receiver`]: writes it to the disk, whatever the client sends.
-//! - [`send`]: gives the files of an image to a session.
-//! - [`attributes`]: how attributes are written in messages.
+//! - [`fetch`]: requests a directory from a session; [`receiver`]: writes the untrusted data to disk.
+//! - [`send`]: sends an image's files to a session.
+//! - [`attributes`]: wire encoding of file attributes.
 
 mod attributes;
 pub mod fetch;

@@ -1,4 +1,4 @@
-//! The calls by which a client steers a build that it has begun: `moby.buildkit.v1.frontend.LLBBridge`.
+//! The `moby.buildkit.v1.frontend.LLBBridge` service, through which a client controls a running build.
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;
@@ -28,18 +28,18 @@ use crate::service::Service;
 use crate::solve::Solve;
 use crate::{result_ref, worker};
 
-/// Says which build a call is about.
+/// Metadata key for the build ID.
 const BUILD_ID_KEY: &str = "buildkit-controlapi-buildid";
-/// Names the platforms of a result that has several images.
+/// Metadata key for the platforms of a multi-platform result.
 const PLATFORMS_KEY: &str = "refs.platforms";
-/// What reads Dockerfiles.
+/// Name of the Dockerfile frontend.
 const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 
-/// Answers these calls.
+/// Implementation of the `LLBBridge` service.
 pub struct GatewayService(pub Arc<Service>);
 
 impl GatewayService {
-    /// The build that a call is about.
+    /// Returns the job that a request refers to.
     async fn job<T>(&self, request: &Request<T>) -> Result<Arc<Job>, Status> {
         let id = request
             .metadata()
@@ -54,10 +54,10 @@ impl GatewayService {
         let has_graph =
             request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
         let feature = match request.frontend.as_str() {
-            _ if has_graph => "a graph of operations".to_owned(),
-            _ if !request.source_policies.is_empty() => "a policy for sources".to_owned(),
+            _ if has_graph => "solving an LLB graph".to_owned(),
+            _ if !request.source_policies.is_empty() => "source policy".to_owned(),
             DOCKERFILE_FRONTEND => String::new(),
-            other => format!("the frontend {other:?}"),
+            other => format!("frontend {other:?}"),
         };
         if !feature.is_empty() {
             return Err(BuildkitError::Unsupported(feature).into());
@@ -75,7 +75,7 @@ impl GatewayService {
     }
 }
 
-/// What the client is told of images: the name by which it knows each of them.
+/// Stores the results in the job and returns references to them.
 fn to_outcome(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status> {
     let mut refs = Vec::new();
     for result in results {
@@ -103,7 +103,7 @@ fn to_outcome(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status> {
     })
 }
 
-/// The names of the results that a client has decided on, by their platforms.
+/// Returns the IDs of the results that the client returned, sorted by platform.
 fn result_ids(outcome: Option<Outcome>) -> Vec<String> {
     let ids = match outcome.and_then(|outcome| outcome.result) {
         None => Vec::new(),
@@ -163,7 +163,7 @@ impl LlbBridge for GatewayService {
         Ok(Response::new(ReturnResponse {}))
     }
 
-    /// A result is there as soon as the client knows its name.
+    /// Results are built eagerly, so this only checks that the reference exists.
     async fn evaluate(
         &self,
         request: Request<EvaluateRequest>,
@@ -175,7 +175,7 @@ impl LlbBridge for GatewayService {
         Ok(Response::new(EvaluateResponse {}))
     }
 
-    /// Warnings of a client's own are only shown by it.
+    /// Ignores the warning, because the client displays its own warnings.
     async fn warn(&self, _: Request<WarnRequest>) -> Result<Response<WarnResponse>, Status> {
         Ok(Response::new(WarnResponse {}))
     }
@@ -184,80 +184,80 @@ impl LlbBridge for GatewayService {
         &self,
         _: Request<ResolveImageConfigRequest>,
     ) -> Result<Response<ResolveImageConfigResponse>, Status> {
-        unsupported("a look at an image")
+        unsupported("resolving image configs")
     }
 
     async fn resolve_source_meta(
         &self,
         _: Request<ResolveSourceMetaRequest>,
     ) -> Result<Response<ResolveSourceMetaResponse>, Status> {
-        unsupported("a look at a source")
+        unsupported("resolving source metadata")
     }
 
     async fn inputs(&self, _: Request<InputsRequest>) -> Result<Response<InputsResponse>, Status> {
-        unsupported("a list of inputs")
+        unsupported("listing inputs")
     }
 
     async fn read_file(
         &self,
         _: Request<ReadFileRequest>,
     ) -> Result<Response<ReadFileResponse>, Status> {
-        unsupported("a look into a result")
+        unsupported("reading files from a result")
     }
 
     async fn read_dir(
         &self,
         _: Request<ReadDirRequest>,
     ) -> Result<Response<ReadDirResponse>, Status> {
-        unsupported("a look into a result")
+        unsupported("reading files from a result")
     }
 
     async fn stat_file(
         &self,
         _: Request<StatFileRequest>,
     ) -> Result<Response<StatFileResponse>, Status> {
-        unsupported("a look into a result")
+        unsupported("reading files from a result")
     }
 
     async fn new_container(
         &self,
         _: Request<NewContainerRequest>,
     ) -> Result<Response<NewContainerResponse>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 
     async fn release_container(
         &self,
         _: Request<ReleaseContainerRequest>,
     ) -> Result<Response<ReleaseContainerResponse>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 
     async fn exec_process(
         &self,
         _: Request<Streaming<ExecMessage>>,
     ) -> Result<Response<Self::ExecProcessStream>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 
     async fn read_file_container(
         &self,
         _: Request<ReadFileRequest>,
     ) -> Result<Response<ReadFileResponse>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 
     async fn read_dir_container(
         &self,
         _: Request<ReadDirRequest>,
     ) -> Result<Response<ReadDirResponse>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 
     async fn stat_file_container(
         &self,
         _: Request<StatFileRequest>,
     ) -> Result<Response<StatFileResponse>, Status> {
-        unsupported("a container of a build")
+        unsupported("the gateway container API")
     }
 }

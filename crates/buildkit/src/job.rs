@@ -1,4 +1,4 @@
-//! One build of a client. Its calls find it by its name.
+//! State of one client build, which its calls look up by ID.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -11,20 +11,20 @@ use tokio_util::sync::CancellationToken;
 use crate::progress::Progress;
 use crate::proto::rpc;
 
-/// Most results of one build. Clients ask for one of each platform.
+/// Maximum number of results per build. Clients request one per platform.
 const MAX_RESULTS: usize = 64;
 
-/// What the client has decided: an image for each platform, nothing, or an error.
+/// The result returned by the client: one image per platform, no images, or an error.
 pub type JobResult = Result<Vec<BuildResult>, rpc::Status>;
 
 pub struct Job {
     pub id: String,
-    /// The session of the client.
+    /// ID of the client's session.
     pub session: String,
     /// Granted by the control request, and applied to every build of the gateway.
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
-    /// Cancelled when nobody waits for the build any more.
+    /// Canceled when the client stops waiting for the build.
     pub cancel: CancellationToken,
     /// Whether the client has requested a build step. Clients also open jobs only to read the capabilities.
     pub has_started: AtomicBool,
@@ -46,7 +46,8 @@ impl Job {
         }
     }
 
-    /// Keeps a result until the build ends, and gives the name by which the client knows it. `None` if there are too many.
+    /// Stores a result until the job finishes and returns its reference ID. Returns `None` if the limit is reached or
+    /// the job has finished.
     pub fn add_result(&self, result: BuildResult) -> Option<String> {
         let mut results = self.results.lock();
         if results.len() >= MAX_RESULTS || self.cancel.is_cancelled() {
@@ -61,18 +62,18 @@ impl Job {
         self.results.lock().get(id).cloned()
     }
 
-    /// Notes what the client has decided.
+    /// Records the result returned by the client.
     pub fn set_returned(&self, returned: JobResult) {
         self.returned.send_replace(Some(returned));
     }
 
-    /// Waits until the client has decided.
+    /// Waits for the client to return a result.
     pub async fn wait_returned(&self) -> Option<JobResult> {
         let mut returned = self.returned.subscribe();
         returned.wait_for(Option::is_some).await.ok()?.clone()
     }
 
-    /// Ends what goes on, and lets the results go.
+    /// Cancels running work and releases the results.
     pub fn finish(&self) {
         self.cancel.cancel();
         self.results.lock().clear();

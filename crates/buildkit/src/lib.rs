@@ -1,16 +1,17 @@
-//! BuildKit's protocol in front of the node's own builder: what `docker build`, `docker buildx` and `docker compose build` speak.
+//! BuildKit API for the node's builder, as used by `docker build`, `docker buildx` and `docker compose build`.
 //!
-//! A client opens connections of two kinds. On the first, it calls the daemon ([`Buildkit::answer`]); on the others, its
-//! sessions, the daemon calls it ([`Buildkit::open`]): for files, secrets and logins. The way of a build:
+//! A client opens two kinds of connections. On a control connection, it calls the daemon
+//! ([`Buildkit::serve_connection`]). On a session connection, the daemon calls the client for files, secrets and
+//! credentials ([`Buildkit::serve_session`]).
 //!
-//! - `control`: a client begins it as a `job`, follows its `progress`, and says what is to become of the result.
-//! - `gateway`: the client has it solved, and decides on the result. `options` reads what it wants.
-//! - `solve`: gets the Dockerfile and its context from the `session`, and has `swarm-builder` do the work; `steps` shows that.
-//! - `folder`: how files are sent; `folders`: those that were sent before.
-//! - `export`: the result becomes an image of the node, or files of the client.
+//! - `control`: starts a `job`, streams its `progress`, and receives the export settings.
+//! - `gateway`: handles solve requests and the client's choice of result. `options` parses the requests.
+//! - `solve`: fetches the Dockerfile and context from the `session` and runs `swarm-builder`; `steps` reports the progress.
+//! - `filesync`: file transfer; `context_cache`: previously transferred contexts.
+//! - `export`: stores the result as an image or sends it to the client.
 //!
-//! BuildKit builds graphs of operations that clients may send. This daemon builds Dockerfiles only, and refuses the rest by name.
-//! Where clients pass on the result of one build to another, they pass on a `token`.
+//! BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and rejects other requests with an
+//! error that names the feature. Clients pass results between builds as a `result_ref`.
 #![forbid(unsafe_code)]
 
 mod audit;
@@ -47,12 +48,12 @@ use proto::frontend::llb_bridge_server::LlbBridgeServer;
 use service::Service;
 use session::{Session, SessionInfo};
 
-/// Answers build clients. Clones are the same one.
+/// BuildKit API server. Clones share the same state.
 #[derive(Clone)]
 pub struct Buildkit(Arc<Service>);
 
 impl Buildkit {
-    /// Builds with `builder`. `named` is told the id of each image that gets a name, and that name without its tag.
+    /// Creates a server that builds with `builder`. `on_tag` is called with the ID and repository name of each tagged image.
     pub fn new(builder: Builder, on_tag: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
         let (sessions, jobs, dirs) = Default::default();
         Self(Arc::new(Service {
@@ -64,19 +65,20 @@ impl Buildkit {
         }))
     }
 
-    /// All calls that clients may make.
+    /// Returns the gRPC routes.
     pub fn routes(&self) -> Routes {
         let control = ControlServer::new(control::ControlService(self.0.clone()));
         Routes::new(control)
             .add_service(LlbBridgeServer::new(gateway::GatewayService(self.0.clone())))
     }
 
-    /// Answers a client on a connection of its own, until it has gone. Reports its mutating calls to `auditor`.
+    /// Serves a control connection until the client disconnects. Reports mutating calls to `auditor`.
     pub async fn serve_connection(&self, stream: impl Stream, auditor: Auditor) {
         connection::serve(stream, self.routes(), auditor).await;
     }
 
-    /// Keeps a session that these headers describe, until the client has gone. Without them, there is none.
+    /// Serves the session described by `headers` until the client disconnects. Returns immediately if they contain no
+    /// session ID.
     pub async fn serve_session(&self, headers: &HeaderMap, stream: impl Stream) {
         if let Some(info) = SessionInfo::from_headers(headers) {
             run_session(&self.0, info, stream).await;
@@ -84,11 +86,11 @@ impl Buildkit {
     }
 }
 
-/// Lets builds find a session until the client has gone.
+/// Registers a session for use by builds until the client disconnects.
 async fn run_session(service: &Service, info: SessionInfo, stream: impl Stream) {
     let (channel, driver) = match connection::SessionChannel::new(stream).await {
         Ok(pair) => pair,
-        Err(error) => return tracing::debug!(%error, "could not open the session of a client"),
+        Err(error) => return tracing::debug!(%error, "failed to open client session"),
     };
     let id = info.id.clone();
     let _entry = service.sessions.register(&id, Arc::new(Session { info, channel }));

@@ -1,4 +1,4 @@
-//! What a client wants to have built, from the texts of its request. What would change the result and is not built is refused.
+//! Parses the frontend options of a solve request. Unsupported options that would affect the result are rejected.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,60 +10,60 @@ use swarm_standalone::host_config::NetworkMode;
 
 use crate::error::{BuildkitError, Result};
 
-/// The address that stands for the host where a client wants to know one. Nobody has it (RFC 5737).
+/// Placeholder host gateway address reported to clients. It is from a reserved range (RFC 5737).
 pub const HOST_GATEWAY_IP: &str = "192.0.2.254";
-/// How containers know the host's address.
+/// Special `--add-host` value that resolves to the host's address.
 const HOST_GATEWAY: &str = "host-gateway";
-/// Begins the address of what somebody pipes into the client.
+/// URL prefix of a context that is piped to the client's stdin.
 const SESSION_URL_PREFIX: &str = "http://buildkit-session/";
-/// What `docker build --check` asks for.
+/// Request ID used by `docker build --check`.
 const LINT_REQUEST: &str = "frontend.lint";
-/// The reader of Dockerfiles that is built in.
+/// Frontend images that the built-in Dockerfile frontend replaces.
 const FRONTENDS: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
 
-/// All that a request says.
+/// Parsed frontend options.
 #[derive(Default)]
 pub struct Options {
     pub request: Request,
-    /// The path of the Dockerfile, and the folder of the client that has it.
+    /// Path of the Dockerfile, relative to the client directory `dir`.
     pub file: String,
     pub dir: Option<String>,
-    /// The context, if it is no folder of the client.
+    /// The context, unless it is a client directory.
     pub context: Option<Remote>,
-    /// Names that mean something else than an image or stage.
+    /// Named contexts, which override images or stages.
     pub contexts: Vec<(ContextName, Source)>,
-    /// What images are wanted for. None stands for this machine.
+    /// Target platforms. If empty, the host platform is used.
     pub platforms: Vec<Platform>,
-    /// Sessions that have folders, by the names of those.
+    /// Session IDs by directory name.
     pub sessions: HashMap<String, String>,
-    /// Keys under which folders are known from build to build, by their names.
+    /// Keys that identify a directory across builds, by directory name.
     pub shared_keys: HashMap<String, String>,
 }
 
-/// A context that is no folder of the client.
+/// A context that is not a client directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remote {
-    /// An archive that somebody pipes into the client.
+    /// An archive piped to the client's stdin.
     Piped(String),
-    /// An archive or a git repository at this address.
+    /// URL of an archive or Git repository.
     Url(String),
 }
 
-/// A name that the client has given a meaning.
+/// Name of a named context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContextName {
     pub text: String,
-    /// The platform for whose image it is meant. None stands for all.
+    /// Platform to which the context applies, or `None` for all platforms.
     pub platform: Option<Platform>,
 }
 
-/// What such a name means.
+/// Source of a named context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Image(String),
-    /// A folder of the client.
+    /// A client directory.
     Dir(String),
-    /// The result of another build, by its name in the request.
+    /// The result of another build, identified by its input name.
     Input(String),
 }
 
@@ -72,7 +72,7 @@ impl Options {
         let mut options = Self { file: "Dockerfile".to_owned(), ..Self::default() };
         options.request.interleave_events = true;
         options.request.use_local_cache = true;
-        // Whatever is wrong is told alike each time.
+        // Sort the options so that errors are deterministic.
         for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
             options.set(&name, value)?;
         }
@@ -94,9 +94,9 @@ impl Options {
                     let name = name.trim_start_matches("localdir:").to_owned();
                     self.shared_keys.insert(name, value);
                 }
-                // What is known of a result comes with it. The others tell where the files are from.
+                // Results carry their own metadata, and `vcs` options only describe provenance.
                 "input-metadata" | "vcs" => {}
-                _ => return unsupported(&format!("{kind}:{name} of a build")),
+                _ => return unsupported(&format!("build option {kind}:{name}")),
             }
             return Ok(());
         }
@@ -123,14 +123,14 @@ impl Options {
             "cache-from" => request.cache_from.extend(split_list(&value)),
             "cache-imports" => request.cache_from.extend(cache_images(&value)),
             "requestid" if value == LINT_REQUEST => return unsupported("--check"),
-            "requestid" => return unsupported(&format!("the request {value}")),
+            "requestid" => return unsupported(&format!("frontend request {value}")),
             "source" if !is_builtin_frontend(&value) => {
-                return unsupported(&format!("the syntax {value}"));
+                return unsupported(&format!("syntax {value}"));
             }
-            // They change nothing of what is made.
+            // These options do not affect the result.
             "source" | "cmdline" | "frontend.caps" | "multi-platform" => {}
             _ if value.is_empty() => {}
-            _ => return unsupported(&format!("{name} of a build")),
+            _ => return unsupported(&format!("build option {name}")),
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ fn unsupported<T>(feature: &str) -> Result<T> {
     Err(BuildkitError::Unsupported(feature.to_owned()))
 }
 
-/// Clients may add the platform that is meant.
+/// Parses a context name with an optional `::platform` suffix.
 fn context_name(text: &str) -> Result<ContextName> {
     let (text, platform) = match text.split_once("::") {
         Some((text, platform)) => (text, Some(platform.parse()?)),
@@ -156,7 +156,7 @@ fn parse_source(name: &str, value: &str) -> Result<Source> {
         }
         Some(("local", dir)) => Ok(Source::Dir(dir.to_owned())),
         Some(("input", input)) => Ok(Source::Input(input.to_owned())),
-        _ => unsupported(&format!("the context {name}={value}")),
+        _ => unsupported(&format!("context {name}={value}")),
     }
 }
 
@@ -173,7 +173,7 @@ fn split_list(text: &str) -> Vec<String> {
 }
 
 fn parse_number(name: &'static str, value: &str) -> Result<u64> {
-    let expected = "a whole number";
+    let expected = "an integer";
     value.parse().map_err(|_| BuildkitError::Invalid { name, value: value.to_owned(), expected })
 }
 
@@ -189,7 +189,7 @@ fn parse_network(value: String) -> Result<NetworkMode> {
     }
 }
 
-/// `NAME=ADDRESS,…`
+/// Parses `NAME=ADDRESS,…`.
 fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
     let host = |line: String| match line.split_once('=') {
         Some((name, HOST_GATEWAY_IP)) => Ok((name.to_owned(), HOST_GATEWAY.to_owned())),
@@ -201,12 +201,12 @@ fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
     split_list(text).into_iter().map(host).collect()
 }
 
-/// `NAME=SOFT[:HARD],…`
+/// Parses `NAME=SOFT[:HARD],…`.
 fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
     let limit = |text: String| {
         let (name, limits) = text.split_once('=').unwrap_or((&text, ""));
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        // -1 stands for no limit.
+        // -1 means unlimited.
         let number = |text: &str| match text {
             "-1" => Ok(u64::MAX),
             text => parse_number("ulimit", text),
@@ -217,7 +217,7 @@ fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
     split_list(text).into_iter().map(limit).collect()
 }
 
-/// The images among places of caches. Places are hints: a build without them is slower, and right.
+/// Returns the image references in `cache-imports`. Other entries are ignored, because caches only affect build speed.
 fn cache_images(text: &str) -> Vec<String> {
     let imports: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
     let image = |import: &Value| import["Attrs"]["ref"].as_str().map(str::to_owned);

@@ -1,4 +1,4 @@
-//! What people see of a build while it goes on: a list of things that are done, each with its output.
+//! Build progress, reported to clients as a list of vertices with their output.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,17 +10,17 @@ use tokio::sync::mpsc;
 use crate::proto::Timestamp;
 use crate::proto::control::{StatusResponse, Vertex, VertexLog, VertexStatus, VertexWarning};
 
-/// Messages that wait for the client. Then the build waits too.
+/// Capacity of the status queue. A full queue blocks the build.
 const STATUS_QUEUE_SIZE: usize = 1024;
 
-/// Most bytes of a thing's output: clients keep all of it. BuildKit has the same limit, and says so in the same words.
+/// Maximum output per vertex in bytes, because clients retain all of it. The limit and message match BuildKit.
 const MAX_OUTPUT: usize = 2 << 20;
 const CLIPPED: &[u8] = b"\n[output clipped, log limit 2MiB reached]\n";
 
-/// What is told of one build, to whoever asks first.
+/// Progress stream of one build, delivered to the first subscriber.
 #[derive(Debug)]
 pub struct Progress {
-    /// Tells things of one build from those of another.
+    /// Build ID, included in vertex digests so that they are unique across builds.
     build: String,
     sender: Mutex<Option<mpsc::Sender<StatusResponse>>>,
     receiver: Mutex<Option<mpsc::Receiver<StatusResponse>>>,
@@ -33,17 +33,17 @@ impl Progress {
         Self { build: build.to_owned(), sender, receiver }
     }
 
-    /// All that is told from the beginning to the end. `None` if somebody listens already.
+    /// Returns the complete stream of updates, or `None` if there is already a subscriber.
     pub fn subscribe(&self) -> Option<mpsc::Receiver<StatusResponse>> {
         self.receiver.lock().take()
     }
 
-    /// Ends it: clients wait for that.
+    /// Closes the stream. Clients wait for this before they exit.
     pub fn close(&self) {
         self.sender.lock().take();
     }
 
-    /// Begins something that people know by this name.
+    /// Starts a vertex with the display name `name`.
     pub async fn start(&self, name: &str) -> Task<'_> {
         let vertex = Vertex {
             digest: self.id(name),
@@ -56,7 +56,7 @@ impl Progress {
         task
     }
 
-    /// Warns people of what has been done by this name.
+    /// Attaches a warning to the vertex `name`.
     pub async fn warn(&self, name: &str, text: String) {
         let vertex = self.id(name);
         let warning =
@@ -65,7 +65,7 @@ impl Progress {
         self.send(StatusResponse { warnings, ..StatusResponse::default() }).await;
     }
 
-    /// The digest by which clients know something.
+    /// Returns the digest that identifies a vertex.
     fn id(&self, name: &str) -> String {
         let hash = digest(&SHA256, format!("{}\n{name}", self.build).as_bytes());
         format!("sha256:{}", hex::encode(hash))
@@ -74,7 +74,7 @@ impl Progress {
     async fn send(&self, message: StatusResponse) {
         let Some(sender) = self.sender.lock().clone() else { return };
         let is_subscribed = self.receiver.lock().is_none();
-        // A client that does not listen does not hold the build up, neither before nor after it has.
+        // Only an active subscriber applies backpressure to the build.
         if is_subscribed {
             let _ = sender.send(message).await;
         } else {
@@ -83,12 +83,12 @@ impl Progress {
     }
 }
 
-/// Something that is being done.
+/// A running vertex.
 #[derive(Debug)]
 pub struct Task<'a> {
     progress: &'a Progress,
     vertex: Vertex,
-    /// Bytes of output that are still told.
+    /// Remaining output budget in bytes.
     remaining: usize,
 }
 
@@ -98,12 +98,12 @@ impl Task<'_> {
         self.progress.send(StatusResponse { vertexes, ..StatusResponse::default() }).await;
     }
 
-    /// Notes that it was done before.
+    /// Marks the vertex as cached.
     pub fn set_cached(&mut self) {
         self.vertex.cached = true;
     }
 
-    /// Adds to its output, up to a limit.
+    /// Appends output, up to [`MAX_OUTPUT`].
     pub async fn log(&mut self, stream: LogStream, mut msg: Vec<u8>) {
         if self.remaining == 0 {
             return;
@@ -118,7 +118,7 @@ impl Task<'_> {
         self.progress.send(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;
     }
 
-    /// Says that a part of it is done; `current` are the bytes that this has taken.
+    /// Reports a completed subtask that processed `current` bytes.
     pub async fn report_status(&self, name: String, current: u64) {
         let status = VertexStatus {
             id: name,
@@ -133,7 +133,7 @@ impl Task<'_> {
         self.progress.send(StatusResponse { statuses, ..StatusResponse::default() }).await;
     }
 
-    /// Ends it, and hands on what has come of it.
+    /// Completes the vertex with `result` and returns it.
     pub async fn finish<T, E: std::fmt::Display>(mut self, result: Result<T, E>) -> Result<T, E> {
         self.vertex.completed = now();
         self.vertex.error = result.as_ref().err().map(E::to_string).unwrap_or_default();

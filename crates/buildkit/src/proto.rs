@@ -1,4 +1,4 @@
-//! The messages and services of BuildKit's protocol, by short names.
+//! Short aliases for BuildKit's protobuf messages and services.
 
 pub use bollard_buildkit_proto::fsutil::types::packet::PacketType;
 pub use bollard_buildkit_proto::fsutil::types::{Packet, Stat};

@@ -1,4 +1,5 @@
-//! Things that clients name before they are there: the calls of one build come on several connections, in any order.
+//! Registry with lookups that wait for the entry. The calls of one build arrive on several connections in any order, so
+//! a client can reference a job or session before it exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +8,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long something may be missing. Clients wait as long for their first answer.
+/// Time to wait for a missing entry. Clients use the same timeout for their first response.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most things of a kind: far more than clients build at a time.
+/// Maximum number of entries, far above any realistic number of concurrent builds.
 const MAX_ENTRIES: usize = 4096;
 
-/// Things by their names.
+/// Values by name.
 #[derive(Debug)]
 pub struct Rendezvous<T>(watch::Sender<BTreeMap<String, T>>);
 
@@ -23,7 +24,7 @@ impl<T> Default for Rendezvous<T> {
 }
 
 impl<T: Clone> Rendezvous<T> {
-    /// Adds something until the entry is dropped. `None` if the name is taken, or if there are too many.
+    /// Registers a value until the returned entry is dropped. Returns `None` if the name is in use or the registry is full.
     pub fn register(self: &Arc<Self>, name: &str, value: T) -> Option<Entry<T>> {
         let is_new = self.0.send_if_modified(|entries| {
             let is_new = !entries.contains_key(name) && entries.len() < MAX_ENTRIES;
@@ -35,7 +36,7 @@ impl<T: Clone> Rendezvous<T> {
         is_new.then(|| Entry { registry: self.clone(), name: name.to_owned() })
     }
 
-    /// Finds something, and waits for it if need be.
+    /// Looks up a value, waiting up to [`LOOKUP_TIMEOUT`] for it to be registered.
     pub async fn find(&self, name: &str) -> Option<T> {
         let mut changes = self.0.subscribe();
         let result =
@@ -44,7 +45,7 @@ impl<T: Clone> Rendezvous<T> {
     }
 }
 
-/// Something in a directory, which leaves it with this.
+/// Unregisters its value on drop.
 #[derive(Debug)]
 pub struct Entry<T> {
     registry: Arc<Rendezvous<T>>,

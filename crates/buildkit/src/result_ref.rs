@@ -1,27 +1,27 @@
-//! Results of builds as clients hand them from one build to another. For BuildKit, that is a graph of operations. Clients only
-//! pass it on, so that ours has one operation, which names the result.
+//! References to build results that clients pass between builds. BuildKit uses an LLB graph for this. Clients treat the
+//! graph as opaque, so it contains a single source operation that identifies the result.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
 
 use crate::proto::llb::{Definition, Input, Op, OpMetadata, SourceOp, op};
 
-/// Begins the names of results. No source of BuildKit begins so.
+/// Identifier scheme for results. It does not conflict with any BuildKit source.
 const SCHEME: &str = "swarm-builder://";
 
-/// The graph for a result of a build.
+/// Encodes a build result as an LLB graph.
 pub fn encode(build: &str, result: &str) -> Definition {
     let identifier = format!("{SCHEME}{build}/{result}");
     let source = SourceOp { identifier, ..SourceOp::default() };
     let source = Op { op: Some(op::Op::Source(source)), ..Op::default() }.encode_to_vec();
     let input = Input { digest: id(&source), index: 0 };
-    // The last operation says which one is meant.
+    // The terminal operation selects the output.
     let last = Op { inputs: vec![input], ..Op::default() }.encode_to_vec();
     let metadata = [&source, &last].map(|op| (id(op), OpMetadata::default()));
     Definition { def: vec![source, last], metadata: metadata.into(), ..Definition::default() }
 }
 
-/// The build and the result that a graph names. `None` if it is one of BuildKit's own.
+/// Returns the build and result IDs in a graph, or `None` if it is an ordinary LLB graph.
 pub fn decode(graph: &Definition) -> Option<(String, String)> {
     graph.def.iter().find_map(|bytes| {
         let Some(op::Op::Source(source)) = Op::decode(bytes.as_slice()).ok()?.op else {

@@ -1,4 +1,4 @@
-//! What all calls of all clients share.
+//! State shared by all calls and clients.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::job::Job;
 use crate::rendezvous::Rendezvous;
 use crate::session::Session;
 
-/// Is told the id of each image that gets a name, and that name without its tag.
+/// Callback that receives the ID and repository name of each tagged image.
 pub type TagCallback = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 pub struct Service {

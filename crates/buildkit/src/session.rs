@@ -1,4 +1,4 @@
-//! The client of a build as the daemon sees it: a service that gives files, secrets, logins and keys, each when it is asked for.
+//! A client session, which provides files, secrets, registry credentials and SSH agents on demand.
 
 use std::collections::BTreeSet;
 
@@ -24,27 +24,27 @@ use crate::proto::ssh::ssh_client::SshClient;
 use crate::proto::upload::upload_client::UploadClient;
 use crate::proto::{filesync, secrets, ssh};
 
-/// Headers that say what a session is, also as metadata of a call.
+/// Session headers, which can also be sent as gRPC metadata.
 const ID_HEADER: &str = "x-docker-expose-session-uuid";
 const SHARED_KEY_HEADER: &str = "x-docker-expose-session-sharedkey";
 const METHOD_HEADER: &str = "x-docker-expose-session-grpc-method";
-/// Says which agent is meant.
+/// Metadata key that selects the SSH agent.
 const SSH_ID_KEY: &str = "buildkit.ssh.id";
-/// Docker Hub, as images name it and as clients know its credentials.
+/// Docker Hub's host name in image references and in client credential stores.
 const DOCKER_HUB: [&str; 2] = ["docker.io", "registry-1.docker.io"];
 
-/// What a client says of its session.
+/// Session properties announced by the client.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SessionInfo {
     pub id: String,
-    /// The same in all builds of a folder on a machine.
+    /// Key that is stable across builds of the same directory on the same machine.
     pub shared_key: String,
-    /// Paths of the calls that the client answers.
+    /// Paths of the gRPC methods that the client implements.
     methods: BTreeSet<String>,
 }
 
 impl SessionInfo {
-    /// Reads headers. `None` if they name no session.
+    /// Parses the session headers. Returns `None` if there is no session ID.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let values = |name| {
             let entries = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
@@ -63,7 +63,7 @@ pub struct Session {
     pub channel: SessionChannel,
 }
 
-/// Makes a client of one of the services.
+/// Defines a method that returns a client for a session service.
 macro_rules! service {
     ($doc:literal, $name:ident, $client:ident) => {
         #[doc = $doc]
@@ -74,13 +74,13 @@ macro_rules! service {
 }
 
 impl Session {
-    service!("Gives the files of folders.", files, FileSyncClient);
-    service!("Takes the files of a folder.", dir, DirSendClient);
-    service!("Takes one file.", file, FileSendClient);
-    service!("Gives what somebody pipes into the client.", upload, UploadClient);
-    service!("Gives logins.", auth, AuthClient);
-    service!("Gives secrets.", secrets, SecretsClient);
-    service!("Speaks with ssh agents.", agents, SshClient);
+    service!("Returns a client for fetching directories.", files, FileSyncClient);
+    service!("Returns a client for sending a directory.", dir, DirSendClient);
+    service!("Returns a client for sending a single file.", file, FileSendClient);
+    service!("Returns a client for fetching piped input.", upload, UploadClient);
+    service!("Returns a client for registry credentials.", auth, AuthClient);
+    service!("Returns a client for secrets.", secrets, SecretsClient);
+    service!("Returns a client for SSH agent forwarding.", agents, SshClient);
 
     fn supports(&self, method: &str) -> bool {
         self.info.methods.contains(method)
@@ -125,7 +125,7 @@ impl Credentials for Session {
         Box::pin(async move {
             let host = if registry == DOCKER_HUB[0] { DOCKER_HUB[1] } else { registry };
             let request = filesync::CredentialsRequest { host: host.to_owned() };
-            // Without a login, the registry may still give the image, or say best what it wants.
+            // Ignore errors: the registry may allow anonymous access, or return a more useful error.
             let response = self.auth().credentials(request).await.ok()?.into_inner();
             let filesync::CredentialsResponse { username, secret } = response;
             match username.is_empty() {
@@ -146,7 +146,7 @@ impl Credentials for Session {
     fn forward_agent<'a>(&'a self, id: &'a str, stream: UnixStream) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Err(status) = self.proxy_agent(id, stream).await {
-                tracing::debug!(%status, "a command of a build lost its ssh agent");
+                tracing::debug!(%status, "SSH agent forwarding failed");
             }
         })
     }

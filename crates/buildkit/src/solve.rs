@@ -1,4 +1,4 @@
-//! Builds a Dockerfile for a client: gets the files that it takes, and shows the client what is done.
+//! Builds a Dockerfile for a client: fetches the inputs, runs the build and reports progress.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,29 +24,29 @@ use crate::service::Service;
 use crate::session::Session;
 use crate::steps::Steps;
 
-/// Events of a build that wait until the client has been told.
+/// Capacity of the build event queue.
 const EVENT_QUEUE_SIZE: usize = 1024;
-/// Names of folders that clients offer.
+/// Names of the directories that clients expose.
 const CONTEXT: &str = "context";
 const DOCKERFILE: &str = "dockerfile";
-/// The list of what no build sees. One beside a Dockerfile has the name of that before its own.
+/// Name of the ignore file. A Dockerfile-specific file is named `<dockerfile>.dockerignore`.
 const DOCKERIGNORE: &str = ".dockerignore";
-/// Says which of the things is meant that are piped into the client.
+/// Metadata key that selects the piped input.
 const URL_PATH_KEY: &str = "urlpath";
 
-/// A build that a client has asked for.
+/// A solve request in progress.
 pub struct Solve<'a> {
     pub service: &'a Service,
     pub job: &'a Job,
     pub options: Options,
-    /// Graphs that the request brings, by name.
+    /// LLB inputs of the request, by name.
     pub inputs: HashMap<String, Definition>,
-    /// The Dockerfile, once it is here.
+    /// The Dockerfile, set once it has been fetched.
     pub file: SourceFile,
 }
 
 impl Solve<'_> {
-    /// Carries it out, and gives an image for each platform.
+    /// Runs the build and returns one result per platform.
     pub async fn run(&mut self) -> Result<Vec<BuildResult>> {
         let session = self.session(&self.job.session).await?;
         let remote = match self.options.context.take() {
@@ -73,7 +73,7 @@ impl Solve<'_> {
             return Ok(vec![self.build(request, &file, context, session, None).await?]);
         }
         let mut results = Vec::new();
-        // One after the other, so that each finds what it shares with those before.
+        // Build sequentially, so that later platforms reuse cached steps.
         for platform in platforms {
             let contexts = contexts(&named, Some(&platform));
             let request =
@@ -84,7 +84,7 @@ impl Solve<'_> {
         Ok(results)
     }
 
-    /// Builds one image. Its platform is shown if there are several.
+    /// Builds one image. `display_platform` is included in step names for multi-platform builds.
     async fn build(
         &self,
         request: BuildRequest,
@@ -105,17 +105,17 @@ impl Solve<'_> {
         Ok(tokio::join!(build, report).0?)
     }
 
-    /// The session that has a folder of this name. It may have nothing else.
+    /// Returns the session that exposes the named directory. That session may provide no other services.
     async fn session_for(&self, dir: &str) -> Result<Arc<Session>> {
         self.session(self.options.sessions.get(dir).unwrap_or(&self.job.session)).await
     }
 
     async fn session(&self, id: &str) -> Result<Arc<Session>> {
         let session = self.service.sessions.find(id).await;
-        session.ok_or_else(|| BuildkitError::NotFound(format!("session {id} of the client")))
+        session.ok_or_else(|| BuildkitError::NotFound(format!("client session {id}")))
     }
 
-    /// Reads the Dockerfile, and the patterns of what is left out of the context.
+    /// Fetches the Dockerfile and returns the exclude patterns for the context.
     async fn load_dockerfile(&mut self, remote: Option<&Context>) -> Result<Vec<String>> {
         let name = self.options.file.clone();
         let ignore = format!("{name}{DOCKERIGNORE}");
@@ -152,13 +152,13 @@ impl Solve<'_> {
         }
     }
 
-    /// The patterns of what a folder's own list leaves out.
+    /// Returns the patterns in a client directory's `.dockerignore`.
     async fn load_excludes(&self, dir: &str) -> Result<Vec<String>> {
         let files = self.fetch_files(dir, vec![DOCKERIGNORE.to_owned()]).await?;
         Ok(files.read_text(DOCKERIGNORE).await?.map(|text| patterns(&text)).unwrap_or_default())
     }
 
-    /// Some files of a folder.
+    /// Fetches specific files from a client directory.
     async fn fetch_files(&self, name: &str, include: Vec<String>) -> Result<Context> {
         let session = self.session_for(name).await?;
         let options = FetchOptions { name, include, ..FetchOptions::default() };
@@ -166,7 +166,7 @@ impl Solve<'_> {
         Ok(Context::new(fetched.dir))
     }
 
-    /// All files of a folder but some. They are kept for the next build of it.
+    /// Fetches a client directory except for `exclude`, and caches it for the next build.
     async fn fetch_context(
         &self,
         task: &Task<'_>,
@@ -186,7 +186,7 @@ impl Solve<'_> {
         Ok(Context::new(fetched.dir))
     }
 
-    /// A context that is no folder of the client.
+    /// Fetches a remote or piped context.
     async fn fetch_remote(&self, session: &Session, fetch_remote: &Remote) -> Result<Context> {
         let task = self.job.progress.start("[internal] load remote build context").await;
         let context = match fetch_remote {
@@ -211,7 +211,7 @@ impl Solve<'_> {
         Ok(Context::unpack(self.service.builder.images(), archive).await?)
     }
 
-    /// Finds what the names mean that the client has given a meaning.
+    /// Resolves the named contexts.
     async fn resolve_contexts(&mut self) -> Result<Vec<(ContextName, NamedContext)>> {
         let mut named = Vec::new();
         for (name, source) in std::mem::take(&mut self.options.contexts) {
@@ -234,19 +234,19 @@ impl Solve<'_> {
         Ok(named)
     }
 
-    /// The result of another build.
+    /// Returns the result of another build that was passed as an input.
     async fn input(&self, name: &str) -> Result<BuildResult> {
         let missing = || BuildkitError::NotFound(format!("input {name}"));
         let graph = self.inputs.get(name).ok_or_else(missing)?;
         let Some((build, result)) = result_ref::decode(graph) else {
-            return Err(BuildkitError::Unsupported(format!("the graph of operations {name}")));
+            return Err(BuildkitError::Unsupported(format!("LLB input {name}")));
         };
         let job = self.service.jobs.find(&build).await;
         job.and_then(|job| job.result(&result)).ok_or_else(missing)
     }
 }
 
-/// What the names mean for an image of this platform. What is said of that alone counts more.
+/// Returns the named contexts for a platform. Platform-specific entries take precedence.
 fn contexts(
     named: &[(ContextName, NamedContext)],
     platform: Option<&Platform>,
@@ -260,7 +260,7 @@ fn contexts(
     generic.chain(specific).map(|(name, context)| (name.text.clone(), context.clone())).collect()
 }
 
-/// The lines of a list as the client wants them, which leaves the files out itself.
+/// Normalizes `.dockerignore` lines into patterns for the client, which applies them.
 fn patterns(text: &str) -> Vec<String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);

@@ -1,4 +1,5 @@
-//! The instructions of a Dockerfile as people see them: those that change files, counted in their stage.
+//! Maps Dockerfile instructions to progress vertices. Only instructions that change files are displayed, numbered within
+//! their stage.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use swarm_engine::image::Platform;
 
 use crate::progress::{Progress, Task};
 
-/// Shows what happens at the instructions of a file.
+/// Translates build events into progress updates.
 pub struct Steps<'a> {
     progress: &'a Progress,
     names: BTreeMap<Position, String>,
@@ -17,7 +18,7 @@ pub struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// The platform is named if there are several.
+    /// Creates the step names. `platform` is set for multi-platform builds.
     pub fn new(file: &Dockerfile, platform: Option<&Platform>, progress: &'a Progress) -> Self {
         let is_single_stage = file.stages.len() == 1;
         let platform = platform.map(|platform| format!("{platform} ")).unwrap_or_default();
@@ -28,7 +29,7 @@ impl<'a> Steps<'a> {
         Self { progress, names, open: BTreeMap::new() }
     }
 
-    /// Shows an event.
+    /// Reports an event.
     pub async fn report(&mut self, Event { position, kind }: Event) {
         if let EventKind::Started { .. } = kind {
             if let Some(name) = self.names.get(&position) {
@@ -46,7 +47,7 @@ impl<'a> Steps<'a> {
             EventKind::Pulling(name) => {
                 task.log(LogStream::Stdout, format!("pulling {name}\n").into_bytes()).await;
             }
-            // The base is never built, and its triggers are a part of it.
+            // The base step is never marked as cached, even if its `ONBUILD` triggers are.
             EventKind::Cached if position.step > 0 => task.set_cached(),
             EventKind::Done => self.close(position, Ok(())).await,
             EventKind::Failed(text) => self.close(position, Err(text)).await,
@@ -56,21 +57,21 @@ impl<'a> Steps<'a> {
 
     async fn close(&mut self, position: Position, result: Result<(), String>) {
         if let Some(task) = self.open.remove(&position) {
-            // The build itself tells the error to its client.
+            // The error reaches the client through the solve response.
             let _ = task.finish(result).await;
         }
     }
 
-    /// Ends what was given up because something else has failed.
+    /// Completes the steps that were aborted because another step failed.
     pub async fn cancel_remaining(mut self) {
         while let Some((_, task)) = self.open.pop_first() {
-            // Clients know by these words that it has not failed itself.
+            // Clients match this text to distinguish canceled steps from failed steps.
             let _ = task.finish(Err::<(), _>("context canceled")).await;
         }
     }
 }
 
-/// Names such as `[build 2/5] RUN make`.
+/// Returns step names such as `[build 2/5] RUN make`.
 fn names(
     index: usize,
     stage: &Stage,

@@ -1,4 +1,4 @@
-//! What builds have left for later ones, as build clients list and remove it.
+//! Build cache listing and pruning for BuildKit clients.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,17 +9,17 @@ use crate::proto::Timestamp;
 use crate::proto::control::{PruneRequest, UsageRecord};
 use crate::service::Service;
 
-/// Nanoseconds of a second, in which clients say ages.
+/// Nanoseconds per second. Clients specify durations in nanoseconds.
 const NANOS: i64 = 1_000_000_000;
 
-/// All that is kept and passes these filters.
+/// Lists the cache records that match `filters`.
 pub async fn list(service: &Service, filters: &[String]) -> Result<Vec<UsageRecord>> {
     let ids = id_prefixes(filters)?;
     let records = service.builder.usage().await?;
     Ok(records.into_iter().filter(|usage| matches_ids(usage, &ids)).map(record).collect())
 }
 
-/// Removes what nobody needs, and gives what it was.
+/// Prunes the build cache and returns the removed records.
 pub async fn prune(service: &Service, request: &PruneRequest) -> Result<Vec<UsageRecord>> {
     let ids = id_prefixes(&request.filter)?;
     let age = u64::try_from(request.keep_duration / NANOS).unwrap_or(0);
@@ -39,12 +39,11 @@ pub async fn prune(service: &Service, request: &PruneRequest) -> Result<Vec<Usag
     Ok(before.into_iter().filter(|usage| removed.contains(&usage.id)).map(record).collect())
 }
 
-/// The beginnings of ids that filters name.
+/// Returns the ID prefixes specified by `filters`.
 fn id_prefixes(filters: &[String]) -> Result<Vec<String>> {
     let id = |filter: &String| {
         let id = filter.strip_prefix("id").map(|rest| rest.trim_start_matches(['=', '~', '^']));
-        id.map(str::to_owned)
-            .ok_or_else(|| BuildkitError::Unsupported(format!("the filter {filter}")))
+        id.map(str::to_owned).ok_or_else(|| BuildkitError::Unsupported(format!("filter {filter}")))
     };
     filters.iter().filter(|filter| !filter.is_empty()).map(id).collect()
 }

@@ -1,4 +1,4 @@
-//! What clients are told of the daemon before they build. It decides what they ask for, and what they do themselves.
+//! Worker information and capabilities. Clients use them to decide which operations to request and which to perform locally.
 
 use swarm_builder::platforms;
 use swarm_engine::image::Platform;
@@ -8,15 +8,14 @@ use crate::proto::apicaps::ApiCap;
 use crate::proto::llb;
 use crate::proto::types::{BuildkitVersion, WorkerRecord};
 
-/// The release of BuildKit that clients may take this for.
+/// BuildKit version reported to clients.
 const VERSION: &str = "v0.25.1+swarmd";
-/// Says by which address containers reach the host.
+/// Label with the address at which containers reach the host.
 const HOST_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
-/// Names the store of snapshots. Only of a daemon that has one do clients ask for several platforms and for archives of images,
-/// and have it push.
+/// Label with the snapshotter name. Clients only request multi-platform builds, image archives and pushes if it is set.
 const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const SNAPSHOTTER: &str = "overlayfs";
-/// What may be asked of a build. Clients take none for the oldest set.
+/// Gateway API capabilities. Clients interpret an empty list as the oldest capability set.
 const GATEWAY_CAPS: [&str; 10] = [
     "solve.base",
     "return",
@@ -39,7 +38,7 @@ pub fn version() -> BuildkitVersion {
     }
 }
 
-/// The only worker there is: this node.
+/// Returns the record of the only worker, which is this node.
 pub async fn record() -> WorkerRecord {
     let to_proto = |Platform { os, architecture, variant }| {
         let variant = variant.unwrap_or_default();
@@ -55,7 +54,7 @@ pub async fn record() -> WorkerRecord {
     }
 }
 
-/// What may be asked of a build, and of a graph of operations.
+/// Returns the gateway API and LLB capabilities.
 pub fn capabilities() -> [Vec<ApiCap>; 2] {
     let enabled = |names: &[&str]| {
         let capability =

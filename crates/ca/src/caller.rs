@@ -1,4 +1,5 @@
-//! Identifies the caller of a request by the certificate of its connection, never by what a message says.
+//! Identifies the caller of a request from the connection's peer certificate. Message contents are never trusted for
+//! this purpose.
 
 use rustls_pki_types::CertificateDer;
 use swarm_api::{ClientRole, NodeRole};
@@ -6,42 +7,42 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
 use crate::CaError;
 
-/// Organisational unit of a manager's certificate; also its DNS name.
+/// Organizational unit and DNS name of manager certificates.
 pub(crate) const MANAGER_UNIT: &str = "swarm-manager";
-/// Organisational unit of a worker's certificate.
+/// Organizational unit of worker certificates.
 pub(crate) const WORKER_UNIT: &str = "swarm-worker";
-/// Organisational unit of a port on which a node serves Docker's API.
+/// Organizational unit of the server certificates for the Docker API.
 pub(crate) const API_UNIT: &str = "docker-api";
-/// Organisational units of clients, by their roles. They are for people who read a certificate: what a client may do is on the
-/// managers' list.
+/// Organizational units of client certificates, by role. They are informational only: permissions are defined by the
+/// managers' client list.
 pub(crate) const ADMIN_UNIT: &str = "client-admin";
 pub(crate) const OPERATOR_UNIT: &str = "client-operator";
 pub(crate) const VIEWER_UNIT: &str = "client-viewer";
 
-/// The caller of a request. The server puts it into the request's extensions.
+/// The authenticated caller of a request, inserted into the request extensions by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// A caller without certificate.
+    /// A caller without a certificate.
     Anonymous,
-    /// Root on this host, through the local socket: may do what a manager may.
+    /// The root user on the local socket, with the same permissions as a manager.
     Local,
-    /// A member of the cluster.
+    /// A cluster member.
     Node {
-        /// Common name.
+        /// Node ID, from the common name.
         node_id: String,
-        /// Organisational unit.
+        /// Node role, from the organizational unit.
         role: NodeRole,
-        /// The certificate's organisation.
+        /// Cluster ID, from the organization.
         cluster_id: String,
     },
-    /// A person or program on another machine. The managers' list says what it may do.
+    /// A remote API client. Its permissions are defined by the managers' client list.
     Client {
-        /// Its id on that list.
+        /// ID of the client in the client list.
         client_id: String,
     },
 }
 
-/// The organisational unit of `role` in a certificate.
+/// Returns the organizational unit for a node role.
 pub(crate) fn node_unit(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Manager => MANAGER_UNIT,
@@ -49,7 +50,7 @@ pub(crate) fn node_unit(role: NodeRole) -> &'static str {
     }
 }
 
-/// The organisational unit of a client with this role.
+/// Returns the organizational unit for a client role.
 pub(crate) fn client_unit(role: ClientRole) -> &'static str {
     match role {
         ClientRole::Admin => ADMIN_UNIT,
@@ -58,8 +59,8 @@ pub(crate) fn client_unit(role: ClientRole) -> &'static str {
     }
 }
 
-/// Reads the caller from the certificates of a connection. TLS has already verified the chain against the root; this checks
-/// that the certificate belongs to `cluster_id`.
+/// Identifies the caller from the peer certificate chain, which TLS has already verified against the root CA. Fails if
+/// the certificate does not belong to `cluster_id`.
 pub fn identify_caller(
     certificates: Option<&[CertificateDer<'_>]>,
     cluster_id: &str,
@@ -71,7 +72,7 @@ pub fn identify_caller(
     if subject.cluster_id != cluster_id {
         return Err(CaError::malformed(
             "peer certificate",
-            format!("is of cluster {}, this is {cluster_id}", subject.cluster_id),
+            format!("belongs to cluster {}, expected {cluster_id}", subject.cluster_id),
         ));
     }
     Ok(Caller::Node {
@@ -81,12 +82,12 @@ pub fn identify_caller(
     })
 }
 
-/// Subject and validity of a node certificate.
+/// Subject and validity period of a node certificate.
 pub(crate) struct Subject {
     pub node_id: String,
     pub role: NodeRole,
     pub cluster_id: String,
-    /// Seconds since the epoch.
+    /// Seconds since the Unix epoch.
     pub not_before: i64,
     pub not_after: i64,
 }
@@ -101,7 +102,7 @@ impl Subject {
             MANAGER_UNIT => NodeRole::Manager,
             WORKER_UNIT => NodeRole::Worker,
             other => {
-                let reason = format!("organizational unit '{other}' is no role");
+                let reason = format!("organizational unit '{other}' is not a node role");
                 return Err(CaError::malformed("node certificate", reason));
             }
         };
@@ -119,7 +120,7 @@ fn common_name(name: &X509Name<'_>) -> String {
     attribute_value(name.iter_common_name().next())
 }
 
-/// The text of an attribute of a name; empty without it.
+/// Returns the value of a name attribute, or an empty string if it is missing.
 pub(crate) fn attribute_value(
     attribute: Option<&x509_parser::prelude::AttributeTypeAndValue<'_>>,
 ) -> String {

@@ -1,8 +1,8 @@
-//! The ports on which nodes serve clients from other machines, and the certificates of those. They are people and programs: a
-//! node's certificate opens nothing there, and theirs nothing on the port of the nodes.
+//! TLS for the listeners that serve remote API clients, and client certificates. Node certificates are not accepted on
+//! these listeners, and client certificates are not accepted on the node port.
 //!
-//! A client is known by the digest of its certificate, which the managers have on a list. So it can be refused at any time, who
-//! has stolen a root's key makes no client with it, and a root that is replaced locks nobody out.
+//! Clients are authenticated by certificate digest against an allow-list on the managers. As a result, a client can be
+//! revoked at any time, a stolen root CA key cannot create clients, and root CA rotation does not lock clients out.
 
 mod browser;
 mod connection;
@@ -38,36 +38,36 @@ pub use browser::verify_signature;
 pub use connection::{ClientConnection, ClientInfo, close_gracefully};
 pub use files::ClientFiles;
 
-/// Names of protocols in TLS (RFC 7301). The first that a client also has is taken: tools that speak both get Docker's API,
-/// which needs the older one, and `swarmctl` offers only the other.
+/// ALPN protocols (RFC 7301) in order of preference. Clients that support both get HTTP/1.1, which the Docker API
+/// requires; `swarmctl` offers only HTTP/2.
 const PROTOCOLS: [&[u8]; 2] = [HTTP_1, HTTP_2];
 const HTTP_1: &[u8] = b"http/1.1";
 const HTTP_2: &[u8] = b"h2";
 
-/// Finds a client by the digest of its certificate.
+/// Callback that finds a client by certificate digest.
 pub type FindClient = dyn Fn(&str) -> Option<ApiClient> + Send + Sync;
 
-/// The TLS of a port.
+/// TLS configuration of an API listener.
 #[derive(Clone)]
 pub struct ApiTls {
     config: Arc<ServerConfig>,
-    /// The same, for a port where clients may also prove themselves by something else.
+    /// Configuration in which client certificates are optional, for listeners with another authentication method.
     optional_auth: Arc<ServerConfig>,
-    /// For browsers, which show no certificate.
+    /// Configuration for browsers, which present no client certificate.
     browser_config: Arc<ServerConfig>,
     certified: Arc<CertifiedKey>,
-    /// Half of its certificate's life is over by then.
+    /// Time at which half of the certificate's lifetime has elapsed.
     pub renew_at: SystemTime,
 }
 
 impl ApiTls {
-    /// Shows the certificate of `key_pem`, and lets those in whom `find` finds.
+    /// Creates a configuration that presents the specified certificate and accepts the clients returned by `find`.
     pub fn new(
         certificate_pem: &str,
         key_pem: &str,
         find: Arc<FindClient>,
     ) -> Result<Self, CaError> {
-        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("certificate of the API", e);
+        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("API server certificate", e);
         let certified = certified_key(certificate_pem, key_pem)?;
         let leaf = certified.end_entity_cert().map_err(|e| malformed(&e))?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| malformed(&e))?;
@@ -88,7 +88,7 @@ impl ApiTls {
         Ok(Self { config, optional_auth, browser_config, certified, renew_at })
     }
 
-    /// The TLS of a port that also lets in who shows no certificate. A wrong one is refused all the same.
+    /// Returns a configuration that also accepts clients without a certificate. Invalid certificates are still rejected.
     #[must_use]
     pub fn with_optional_client_auth(&self) -> Self {
         Self { config: self.optional_auth.clone(), ..self.clone() }
@@ -103,24 +103,24 @@ fn server_config(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    // Each connection must show its certificate, so sessions are not resumed.
+    // Disable session resumption so that every connection presents its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }
 
-/// Lets clients in that are on the managers' list.
+/// Accepts only client certificates on the managers' allow-list.
 struct ClientVerifier {
     find: Arc<FindClient>,
     cluster_id: String,
-    /// Whether there is no other proof than a certificate.
+    /// Whether a client certificate is required.
     is_mandatory: bool,
     provider: Arc<CryptoProvider>,
 }
 
 impl ClientVerifier {
-    /// Why a certificate is refused that is not on the list. Clients show its name to their users.
+    /// Returns the error for a certificate that is not on the allow-list. Clients display the resulting TLS alert to the user.
     fn rejection_reason(&self, leaf: &CertificateDer<'_>) -> CertificateError {
         let Ok((_, parsed)) = X509Certificate::from_der(leaf) else {
             return CertificateError::BadEncoding;
@@ -131,7 +131,7 @@ impl ClientVerifier {
         }
         match attribute_value(subject.iter_organizational_unit().next()).as_str() {
             ADMIN_UNIT | OPERATOR_UNIT | VIEWER_UNIT => CertificateError::Revoked,
-            // That of a node.
+            // A node certificate.
             _ => CertificateError::ApplicationVerificationFailure,
         }
     }

@@ -1,5 +1,5 @@
-//! Accepted connections for tonic. Each request carries the caller of its connection. When a caller is refused while its
-//! connection is open, reading and writing fail as if the line had been cut.
+//! Accepted TLS connections for tonic. Every request carries the caller of its connection. If the caller is revoked,
+//! reads and writes on the open connection fail with `ConnectionAborted`.
 
 use std::io;
 use std::pin::Pin;
@@ -17,10 +17,10 @@ use crate::clients::ClientConnection;
 use crate::open_connections::OpenConnection;
 use crate::{CaError, Caller, Credentials, identify_caller};
 
-/// Time for a client's handshake, after which its connection is dropped.
+/// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A TLS connection whose caller is known.
+/// A TLS connection with an identified caller.
 pub struct Connection {
     stream: TlsStream<TcpStream>,
     caller: Caller,
@@ -28,7 +28,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Does the server's side of the handshake on `tcp`.
+    /// Performs the server side of the TLS handshake on `tcp`.
     pub async fn accept(credentials: &Credentials, tcp: TcpStream) -> Result<Self, CaError> {
         let acceptor = TlsAcceptor::from(credentials.server_tls()?);
         let handshake = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await;
@@ -42,10 +42,11 @@ impl Connection {
         Ok(Self { stream, caller, open })
     }
 
-    /// The result of reading and writing after this side has closed the connection.
+    /// Returns the error for reads and writes if the connection has been aborted locally.
     fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
         let is_closed = self.open.poll_closed(cx).is_ready();
-        is_closed.then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "the caller is refused"))
+        is_closed
+            .then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "caller access was revoked"))
     }
 }
 

@@ -1,6 +1,6 @@
-//! Makes TLS 1.3 settings and channels from a node's identity. New connections use the newest identity, so a renewed
-//! certificate and changed roots need no restart. Accepted connections end when the newest roots do not verify their
-//! certificates.
+//! Builds TLS 1.3 configurations and channels from a node identity. New connections use the current identity, so
+//! certificate renewal and root CA changes need no restart. Accepted connections are closed if the current root CAs no
+//! longer verify their certificates.
 
 use std::io;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::open_connections::OpenConnections;
 use crate::trust::{TimeCheck, Verifier, provider};
 use crate::{CaError, Caller, Identity};
 
-/// Time to connect: longer than a handshake over a bad line, shorter than an election.
+/// Connect timeout. Longer than a handshake on a slow link, and shorter than an election.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time after which a silent connection is probed.
+/// Idle time before a keepalive ping is sent.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Time after which a probed connection without an answer is given up: a cut line is noticed within seconds.
+/// Timeout for a keepalive response, short enough to detect a broken link within seconds.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A node's identity as its connections use it.
+/// Shared, replaceable node identity used for TLS connections.
 #[derive(Clone)]
 pub struct Credentials {
     shared: Arc<ArcSwap<Identity>>,
@@ -43,24 +43,23 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Credentials of `identity`.
+    /// Creates credentials for `identity`.
     pub fn new(identity: Identity) -> Self {
         let shared = Arc::new(ArcSwap::from_pointee(identity));
         Self { shared, open: OpenConnections::default(), changes: watch::Sender::new(()) }
     }
 
-    /// The newest identity.
+    /// Returns the current identity.
     pub fn identity(&self) -> Arc<Identity> {
         self.shared.load_full()
     }
 
-    /// Tells when the identity is replaced.
+    /// Returns a receiver that is notified when the identity is replaced.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Uses `identity` for all connections from now on. Accepted connections whose certificates its roots do not verify are
-    /// closed.
+    /// Uses `identity` for all new connections, and closes accepted connections that its root CAs do not verify.
     pub fn replace(&self, identity: Identity) {
         let trust = identity.trust();
         let previous = self.shared.swap(Arc::new(identity));
@@ -71,38 +70,38 @@ impl Credentials {
         }
     }
 
-    /// Closes the accepted connections of `unwanted` callers and returns their number.
+    /// Closes accepted connections from callers that match `should_close`. Returns the number of connections closed.
     pub fn disconnect(&self, should_close: impl Fn(&Caller) -> bool) -> usize {
         self.open.close(|caller, _| should_close(caller))
     }
 
-    /// The connections that were accepted and are open.
+    /// Returns the registry of open accepted connections.
     pub(crate) fn open_connections(&self) -> &OpenConnections {
         &self.open
     }
 
-    /// Settings of a listener. Clients may connect without certificate; one that is shown must be of this cluster and
-    /// signed by a trusted root.
+    /// Builds the server configuration. Client certificates are optional, but a presented certificate must belong to
+    /// this cluster and be signed by a trusted root CA.
     pub fn server_tls(&self) -> Result<Arc<ServerConfig>, CaError> {
         let identity = self.identity();
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| CaError::malformed("tls settings", e))?
+            .map_err(|e| CaError::malformed("TLS configuration", e))?
             .with_client_cert_verifier(verifier(&identity))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified())));
         config.alpn_protocols = vec![b"h2".to_vec()];
-        // Each connection must show its certificate, so sessions are not resumed.
+        // Disable session resumption so that every connection presents its certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     }
 
-    /// A channel to a manager at `addr` (host:port). Connects when first used, and again when broken.
+    /// Creates a channel to the manager at `addr` (`host:port`). The channel connects lazily and reconnects automatically.
     pub fn channel(&self, addr: &str) -> Result<Channel, CaError> {
         self.named_channel(addr, MANAGER_UNIT)
     }
 
-    /// A channel to the node `node_id` and no other.
+    /// Creates a channel that accepts only the certificate of node `node_id`.
     pub fn peer_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
         self.named_channel(addr, node_id)
     }
@@ -116,7 +115,7 @@ impl Credentials {
         let identity = self.identity();
         let config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| CaError::malformed("tls settings", e))?
+            .map_err(|e| CaError::malformed("TLS configuration", e))?
             .dangerous()
             .with_custom_certificate_verifier(verifier(&identity))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified())));
@@ -124,26 +123,26 @@ impl Credentials {
     }
 }
 
-/// Verifies members of the identity's cluster, by its clock and roots.
+/// Creates a verifier for members of the identity's cluster, using its root CAs and clock offset.
 fn verifier(identity: &Identity) -> Arc<Verifier> {
     let times = TimeCheck::Corrected(identity.clock_offset());
     Arc::new(Verifier::new(identity.trust(), times, Some(&identity.cluster_id)))
 }
 
-/// Settings of a client without certificate, which trusts what `verifier` trusts.
+/// Builds a client configuration without a certificate that verifies servers with `verifier`.
 pub(crate) fn anonymous_tls(
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ClientConfig, CaError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|e| CaError::malformed("tls settings", e))?
+        .map_err(|e| CaError::malformed("TLS configuration", e))?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     Ok(config)
 }
 
-/// A channel that makes each connection with the settings `tls` gives at that time.
+/// Creates a lazy channel that calls `tls` to configure each new connection.
 pub(crate) fn connect_lazily(
     addr: &str,
     name: &str,
@@ -169,7 +168,10 @@ pub(crate) fn connect_lazily(
 }
 
 fn timeout_error() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_TIMEOUT:?}"))
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("connection timed out after {CONNECT_TIMEOUT:?}"),
+    )
 }
 
 async fn connect(

@@ -1,4 +1,4 @@
-//! Digests of root certificates, as join tokens and nodes name them: SHA-256 in 50 characters of base 36.
+//! Certificate digests, which identify root CAs in join tokens and node reports: SHA-256 encoded as 50 base 36 digits.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
@@ -6,21 +6,21 @@ use rustls_pki_types::pem::PemObject;
 
 use crate::CaError;
 
-/// Characters of a digest: 256 bits in base 36.
+/// Length of a digest: 256 bits in base 36.
 pub(crate) const LENGTH: usize = 50;
 
-/// The digest of a certificate.
+/// Returns the digest of a certificate.
 pub(crate) fn der_digest(certificate: &CertificateDer<'_>) -> String {
     base36(digest(&SHA256, certificate).as_ref())
 }
 
-/// The digest of the first certificate in `pem`.
+/// Returns the digest of the first certificate in `pem`.
 pub fn pem_digest(pem: &str) -> Result<String, CaError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
     certificate.map(|der| der_digest(&der)).map_err(|e| CaError::malformed("certificate", e))
 }
 
-/// 32 bytes as a number in base 36, zero-padded to 50 characters.
+/// Encodes 32 bytes as a base 36 number, zero-padded to 50 characters.
 fn base36(bytes: &[u8]) -> String {
     let mut number = bytes.to_vec();
     let mut digits = vec![b'0'; LENGTH];
@@ -28,7 +28,7 @@ fn base36(bytes: &[u8]) -> String {
         // Long division of the number by 36; the remainder is the next digit.
         let remainder = number.iter_mut().fold(0u32, |rest, byte| {
             let value = rest * 256 + u32::from(*byte);
-            // A quotient below 256, as the rest is below 36.
+            // The quotient fits in a byte because `rest` is less than 36.
             *byte = (value / 36) as u8;
             value % 36
         });

@@ -1,50 +1,50 @@
-//! What can go wrong with identities, by what the caller can do about it.
+//! Error type for certificate and identity operations.
 
 use std::io;
 use std::path::PathBuf;
 
-/// An identity problem.
+/// An error from a certificate, key or TLS operation.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// A certificate, key or request that cannot be read or signed: fix the input.
+    /// A certificate, key or request could not be parsed or signed.
     #[error("{context}: {reason}")]
     Malformed {
-        /// What was read or made.
+        /// The object being parsed or created.
         context: &'static str,
-        /// Why it failed.
+        /// Cause of the failure.
         reason: String,
     },
-    /// The root's key is not here: ask a manager.
-    #[error("this node does not hold the root's key")]
+    /// The root CA key is not available on this node. Only managers can sign.
+    #[error("the root CA key is not available on this node")]
     NoKey,
-    /// The node's key is wrapped under an unlock key: ask for that.
-    #[error("the node's key is locked")]
+    /// The node key is encrypted and requires the unlock key.
+    #[error("the node key is locked")]
     Locked,
-    /// The remote's root is not the one that the token names: wrong address or wrong token.
+    /// The remote root CA does not match the join token. The address or the token is wrong.
     #[error(
         "the root certificate of {addr} does not match the join token (token {expected}, remote \
-         {actual}): check the address, and take a fresh token with join-token"
+         {actual}): check the address and get a new token with join-token"
     )]
     RootMismatch {
-        /// Who answered.
+        /// Address of the remote node.
         addr: String,
-        /// Digest in the token.
+        /// Digest in the join token.
         expected: String,
-        /// Digest of what was shown.
+        /// Digest of the remote root CA.
         actual: String,
     },
-    /// The remote did not answer: check address and network, then try again.
-    #[error("cannot reach {addr}: {reason}")]
+    /// The remote node is unreachable. The operation can be retried.
+    #[error("failed to connect to {addr}: {reason}")]
     Unreachable {
-        /// Who was asked.
+        /// Address of the remote node.
         addr: String,
-        /// Why it failed.
+        /// Cause of the failure.
         reason: String,
     },
-    /// The remote refused or broke the handshake.
-    #[error("tls handshake: {0}")]
+    /// The TLS handshake was rejected or interrupted.
+    #[error("TLS handshake failed: {0}")]
     Handshake(String),
-    /// A file of the identity.
+    /// An identity file could not be read or written.
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
 }

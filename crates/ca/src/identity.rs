@@ -1,5 +1,5 @@
-//! A node's own identity: key and certificate in one file of its state folder, so that a crash never leaves a key beside the
-//! certificate of another, and the root it trusts in a second.
+//! The local node identity and its persistence. The key and certificate share one file in the state directory, so a
+//! crash cannot leave a mismatched pair. The trusted root CAs are stored in a second file.
 
 use std::fs;
 use std::io;
@@ -28,10 +28,10 @@ const ROOT_FILE: &str = "swarm-root-ca.crt";
 const CERTIFICATE_START: &str = "-----BEGIN CERTIFICATE-----";
 const LOCKED_START: &str = "-----BEGIN SWARM LOCKED KEY-----";
 const LOCKED_END: &str = "-----END SWARM LOCKED KEY-----";
-/// Context under which the node's key is wrapped.
+/// Associated data used when wrapping the node key.
 const KEY_CONTEXT: &str = "node tls key";
 
-/// A new key and the request to certify it: (key PEM, request DER).
+/// Generates a private key and a certificate signing request. Returns the key as PEM and the request as DER.
 pub fn new_csr() -> Result<(Zeroizing<String>, Vec<u8>), CaError> {
     let key = KeyPair::generate().map_err(|e| CaError::malformed("node key", e))?;
     let key = Zeroizing::new(key);
@@ -41,33 +41,33 @@ pub fn new_csr() -> Result<(Zeroizing<String>, Vec<u8>), CaError> {
     Ok((Zeroizing::new(key.serialize_pem()), request.der().to_vec()))
 }
 
-/// Who this node is, and how it proves it.
+/// A node's certificate, private key and trusted root CAs.
 #[derive(Clone)]
 pub struct Identity {
-    /// Common name of the certificate.
+    /// Node ID, from the common name.
     pub node_id: String,
-    /// Organisational unit.
+    /// Node role, from the organizational unit.
     pub role: NodeRole,
-    /// Organisation of the certificate.
+    /// Cluster ID, from the organization.
     pub cluster_id: String,
-    /// Chain, leaf first.
+    /// Certificate chain, leaf first.
     pub certificate_pem: String,
-    /// The private key, as PKCS#8.
+    /// Private key in PKCS#8 format.
     pub key_pem: Zeroizing<String>,
-    /// The trusted roots: one, or the present and the coming one.
+    /// Trusted root CAs: the current one, followed by the next one during a rotation.
     pub root_pem: String,
-    /// Start of validity.
+    /// Start of the validity period.
     pub not_before: SystemTime,
-    /// End of validity.
+    /// End of the validity period.
     pub not_after: SystemTime,
-    /// When this node received it, by its own clock.
+    /// Local time at which the certificate was received.
     pub received_at: SystemTime,
     certified: Arc<CertifiedKey>,
     trust: Arc<TrustStore>,
 }
 
 impl Identity {
-    /// The identity for a certificate that a manager issued for `key_pem`.
+    /// Creates an identity from a certificate that a manager issued for `key_pem`.
     pub fn new(
         certificate_pem: String,
         key_pem: Zeroizing<String>,
@@ -95,26 +95,25 @@ impl Identity {
         })
     }
 
-    /// The same identity, received at `local` by this node's clock, which tells how far this clock differs from the
-    /// managers'.
+    /// Sets the local time of receipt, from which the clock offset to the managers is derived.
     #[must_use]
     pub fn with_received_at(mut self, local: SystemTime) -> Self {
         self.received_at = local;
         self
     }
 
-    /// The same identity with other trusted roots.
+    /// Returns a copy of the identity with different trusted root CAs.
     pub fn with_roots(&self, root_pem: &str) -> Result<Self, CaError> {
         let trust = Arc::new(TrustStore::from_pem(root_pem)?);
         Ok(Self { root_pem: root_pem.to_owned(), trust, ..self.clone() })
     }
 
-    /// Accepts `next`, a manager's answer to this node's request, if it is for the same node of the same cluster, and
-    /// signed by a trusted root.
+    /// Validates a renewed identity and returns it. `next` must have the same node and cluster IDs and be signed by a
+    /// trusted root CA.
     pub fn validate_renewal(&self, next: Identity) -> Result<Identity, CaError> {
         if (&next.node_id, &next.cluster_id) != (&self.node_id, &self.cluster_id) {
             let message = format!(
-                "it is for node {} of swarm {}, this is node {} of swarm {}",
+                "issued for node {} of swarm {}, but this is node {} of swarm {}",
                 next.node_id, next.cluster_id, self.node_id, self.cluster_id
             );
             return Err(CaError::malformed(CERTIFICATE, message));
@@ -124,19 +123,19 @@ impl Identity {
         Ok(next)
     }
 
-    /// When it was issued, by the manager's clock.
+    /// Returns the time of issuance according to the manager's clock.
     pub fn issued_at(&self) -> SystemTime {
         self.not_before + BACKDATE
     }
 
-    /// Time at which it must be renewed: after `share` of its life, by this node's clock.
+    /// Returns the local time at which `fraction` of the certificate's lifetime has elapsed.
     pub fn renewal_time(&self, fraction: f64) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
-        // A copied file has a later time of receipt.
+        // Copying the file moves the time of receipt forward, so clamp it.
         self.received_at.min(self.issued_at() + MAX_SKEW) + lifetime.mul_f64(fraction)
     }
 
-    /// Whether it has expired, as this node sees it at `local`.
+    /// Returns whether the certificate has expired at local time `local`, corrected for clock offset.
     pub fn is_expired(&self, local: SystemTime) -> bool {
         let offset = self.clock_offset();
         let skew = Duration::from_secs(offset.unsigned_abs());
@@ -144,12 +143,12 @@ impl Identity {
         local > end
     }
 
-    /// Seconds by which this node's clock was ahead of the managers' when it received the certificate.
+    /// Returns how many seconds the local clock was ahead of the managers' clock when the certificate was received.
     pub(crate) fn clock_offset(&self) -> i64 {
         offset(self.received_at, self.issued_at())
     }
 
-    /// The part of it that is reported to the managers.
+    /// Returns the TLS information that the node reports to the managers.
     pub fn tls_info(&self) -> NodeTlsInfo {
         let not_before = self.not_before.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         NodeTlsInfo {
@@ -159,7 +158,7 @@ impl Identity {
         }
     }
 
-    /// Digest of the trusted root whose own key signed the certificate; empty if it is none of them.
+    /// Returns the digest of the trusted root CA that directly signed the certificate, or an empty string if there is none.
     pub fn issuer(&self) -> String {
         let leaf = self.certified.cert.first();
         leaf.and_then(|leaf| self.trust.issuer(leaf)).unwrap_or_default()
@@ -173,7 +172,7 @@ impl Identity {
         Arc::clone(&self.trust)
     }
 
-    /// Reads it from `dir`; `None` if this node has none yet. A locked key is an error.
+    /// Loads the identity from `dir`, or returns `None` if it does not exist. Returns [`CaError::Locked`] if the key is locked.
     pub fn load(dir: &Path) -> Result<Option<Self>, CaError> {
         match Self::load_locked(dir, &[])? {
             Some(StoredIdentity::Unlocked(identity)) => Ok(Some(*identity)),
@@ -182,7 +181,7 @@ impl Identity {
         }
     }
 
-    /// Reads it from `dir`. Its key may be wrapped under one of `keys`.
+    /// Loads the identity from `dir`, trying each of `keys` to unwrap a locked key.
     pub fn load_locked(dir: &Path, keys: &[WrapKey]) -> Result<Option<StoredIdentity>, CaError> {
         Self::read_from(dir, keys).map_err(|error| match error {
             CaError::Malformed { .. } => {
@@ -204,7 +203,7 @@ impl Identity {
             }
             other => other?,
         };
-        let malformed = || CaError::malformed("node identity", "want a key and a certificate");
+        let malformed = || CaError::malformed("node identity", "expected a key and a certificate");
         let (key, certificate) = node.split_once(CERTIFICATE_START).ok_or_else(malformed)?;
         let certificate = format!("{CERTIFICATE_START}{certificate}");
         let root = read(ROOT_FILE)?;
@@ -228,7 +227,7 @@ impl Identity {
         open(Zeroizing::new(String::from_utf8(key.to_vec()).map_err(malformed)?))
     }
 
-    /// Writes only the trusted roots; the certificate's file keeps its time.
+    /// Saves only the trusted root CAs, preserving the modification time of the certificate file.
     pub fn save_roots(&self, dir: &Path) -> Result<(), CaError> {
         let path = dir.join(ROOT_FILE);
         match swarm_disk::write_atomic(&path, 0o644, self.root_pem.as_bytes()) {
@@ -237,12 +236,12 @@ impl Identity {
         }
     }
 
-    /// Writes it to `dir`, the root first, because an identity counts only when the other file exists.
+    /// Saves the identity to `dir`. The root CA file is written first, because the identity exists only once the node file does.
     pub fn save(&self, dir: &Path) -> Result<(), CaError> {
         self.save_locked(dir, None)
     }
 
-    /// Like [`Self::save`], with its key wrapped under `key`.
+    /// Like [`Self::save`], but wraps the private key with `key` if specified.
     pub fn save_locked(&self, dir: &Path, key: Option<&WrapKey>) -> Result<(), CaError> {
         let file_error = |path: &Path, source| CaError::File { path: path.to_owned(), source };
         fs::create_dir_all(dir).map_err(|e| file_error(dir, e))?;
@@ -262,41 +261,42 @@ impl Identity {
     }
 }
 
-/// An identity that was read from the disk.
+/// An identity loaded from disk.
 #[derive(Debug)]
 pub enum StoredIdentity {
-    /// Ready to be used.
+    /// The private key is available.
     Unlocked(Box<Identity>),
-    /// Its key is wrapped, and none of the given keys opens it.
+    /// The private key is wrapped and none of the supplied keys can unwrap it.
     Locked(CertificateSubject),
 }
 
-/// The node that a certificate names. This can be read without the private key.
+/// Subject of a node certificate, readable without the private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateSubject {
-    /// Common name of the certificate.
+    /// Node ID, from the common name.
     pub node_id: String,
-    /// Organisational unit.
+    /// Node role, from the organizational unit.
     pub role: NodeRole,
-    /// Organisation of the certificate.
+    /// Cluster ID, from the organization.
     pub cluster_id: String,
 }
 
 impl CertificateSubject {
     fn from_pem(certificate_pem: &str) -> Result<Self, CaError> {
         let chain = parse_chain(certificate_pem)?;
-        let leaf = chain.first().ok_or_else(|| CaError::malformed(CERTIFICATE, "there is none"))?;
+        let leaf =
+            chain.first().ok_or_else(|| CaError::malformed(CERTIFICATE, "no certificate found"))?;
         let Subject { node_id, role, cluster_id, .. } = Subject::from_der(leaf)?;
         Ok(Self { node_id, role, cluster_id })
     }
 }
 
-/// Encodes a wrapped key as text, to be stored in place of a plain one.
+/// Encodes a wrapped key as a PEM-like block that replaces the plaintext key.
 fn armor(wrapped: &[u8]) -> String {
     format!("{LOCKED_START}\n{}\n{LOCKED_END}\n", STANDARD_NO_PAD.encode(wrapped))
 }
 
-/// The wrapped key in `text`; `None` if it is no wrapped one.
+/// Decodes the wrapped key in `text`. Returns `None` if the key is not wrapped.
 fn dearmor(text: &str) -> Option<Result<Vec<u8>, CaError>> {
     let (_, rest) = text.split_once(LOCKED_START)?;
     let body = rest.split_once(LOCKED_END).map_or(rest, |(body, _)| body);
@@ -304,12 +304,13 @@ fn dearmor(text: &str) -> Option<Result<Vec<u8>, CaError>> {
     Some(decoded.map_err(|e| CaError::malformed("locked node key", e)))
 }
 
-/// Certificate chain and key for TLS. The decoded key is wiped after use.
+/// Parses a certificate chain and key for TLS. The decoded key is zeroized after use.
 pub(crate) fn certified_key(certificate_pem: &str, key_pem: &str) -> Result<CertifiedKey, CaError> {
     let chain = parse_chain(certificate_pem)?;
     let der = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
-    // The parser's message could contain parts of the key.
-    let der = der.map_err(|_| CaError::malformed("node key", "want a private key in PEM"))?;
+    // Discard the parser error because it could contain key material.
+    let der =
+        der.map_err(|_| CaError::malformed("node key", "expected a PEM-encoded private key"))?;
     let der = Zeroizing::new(der);
     let key = any_supported_type(&der).map_err(|e| CaError::malformed("node key", e))?;
     let certified = CertifiedKey::new(chain, key);

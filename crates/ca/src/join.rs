@@ -1,5 +1,5 @@
-//! What a node does before it has a certificate: it fetches the remote's root, compares it with the join token, and only
-//! then opens a channel over which the token's secret is sent.
+//! Trust bootstrap for a joining node. The node fetches the remote root CA and verifies it against the join token before
+//! opening the channel that carries the token's secret.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::credentials::{anonymous_tls, connect_lazily};
 use crate::trust::{MAX_SKEW, TimeCheck, TrustStore, Verifier, provider, tls12_error};
 use crate::{CaError, JoinToken, Root};
 
-/// Fetches the root of the cluster at `addr` and checks it against `token`. Nothing secret is sent. A cluster that is
-/// replacing its root shows both; the one that the token names counts.
+/// Fetches the root CA of the cluster at `addr` and verifies it against `token`. No secret is sent. During a rotation
+/// the cluster returns two root CAs, and the one matching the token is selected.
 pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> {
     let verifier = Arc::new(InsecureVerifier(provider()));
     let channel = connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))?;
@@ -38,17 +38,17 @@ pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> 
     }
 }
 
-/// A channel to a manager of the cluster with this `root`, without a client certificate.
+/// Creates a channel without a client certificate to a manager that is verified against `root`.
 pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaError> {
     let trust = Arc::new(TrustStore::from_pem(root.certificate_pem())?);
-    // Accepts clocks that are ahead of the managers' by this much. Clocks that are behind need nothing, because
-    // certificates are backdated.
+    // Tolerate a local clock that is ahead of the managers' by up to `MAX_SKEW`. Backdated certificates already cover a
+    // clock that is behind.
     let max_offset = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
     let verifier = Arc::new(Verifier::new(trust, TimeCheck::Corrected(max_offset), None));
     connect_lazily(addr, MANAGER_UNIT, move || anonymous_tls(verifier.clone()))
 }
 
-/// The innermost cause, such as "connection refused" instead of "transport error".
+/// Returns the root cause of `status`, such as "connection refused" instead of "transport error".
 fn root_cause(status: &tonic::Status) -> String {
     let mut cause: &dyn std::error::Error = status;
     while let Some(next) = cause.source() {
@@ -57,7 +57,7 @@ fn root_cause(status: &tonic::Status) -> String {
     if std::ptr::addr_eq(cause, status) { status.message().to_owned() } else { cause.to_string() }
 }
 
-/// Accepts any server: only for looking at a root whose digest is then checked.
+/// Accepts any server certificate. Used only to fetch a root CA, which is then verified by digest.
 #[derive(Debug)]
 struct InsecureVerifier(Arc<CryptoProvider>);
 

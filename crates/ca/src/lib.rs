@@ -1,7 +1,6 @@
-//! Identities: the cluster's root certificate, join tokens, node certificates, and the TLS 1.3 settings and channels that
-//! use them.
+//! Cluster PKI: the root CA, join tokens, node certificates, and the TLS 1.3 configurations and channels that use them.
 //!
-//! It stores only a node's own identity. Who is a member is decided by the managers.
+//! This crate persists only the local node's identity. Cluster membership is controlled by the managers.
 #![forbid(unsafe_code)]
 
 mod caller;

@@ -1,8 +1,8 @@
-//! The lock on a manager's secrets: keys that people keep (`SWMKEY-1-…` unlocks managers,
-//! `SWMSNAP-1-…` opens snapshots), and secrets wrapped under a key so that they may lie on a disk.
+//! Key wrapping for manager secrets at rest, and the keys held by administrators: `SWMKEY-1-…` unlocks managers and
+//! `SWMSNAP-1-…` decrypts snapshots.
 //!
-//! It decides nothing about when a node is locked; the node does. Wrapped secret: salt (32) ·
-//! ciphertext and tag, AES-256-GCM under a key derived from the wrapping key and the salt.
+//! The node decides when it is locked. A wrapped secret is a 32-byte salt followed by the AES-256-GCM ciphertext and
+//! tag, encrypted with a key derived from the wrapping key and the salt.
 
 use std::fmt::{Debug, Display, Formatter};
 use std::str::FromStr;
@@ -19,16 +19,17 @@ use crate::CaError;
 const KEY_LEN: usize = 32;
 const SALT_LEN: usize = 32;
 
-/// Why a text is not a key.
+/// Error returned for a malformed key string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid key: want {prefix} and 43 characters")]
+#[error("invalid key: expected {prefix} followed by 43 characters")]
 pub struct ParseKeyError {
     prefix: &'static str,
 }
 
 fn random() -> Result<[u8; KEY_LEN], CaError> {
     let mut key = [0; KEY_LEN];
-    let failed = |_| CaError::malformed("key", "the random source of the system failed");
+    let failed =
+        |_| CaError::malformed("key", "failed to read from the system random number generator");
     rand::fill(&mut key).map_err(failed)?;
     Ok(key)
 }
@@ -40,22 +41,22 @@ macro_rules! text_key {
         pub struct $name(Zeroizing<[u8; KEY_LEN]>);
 
         impl $name {
-            /// A new one.
+            /// Generates a random key.
             pub fn generate() -> Result<Self, CaError> {
                 random().map(Self::new)
             }
 
-            /// The key with these bytes.
+            /// Creates a key from raw bytes.
             pub fn new(bytes: [u8; KEY_LEN]) -> Self {
                 Self(Zeroizing::new(bytes))
             }
 
-            /// The key with these bytes; `None` if they have another length.
+            /// Creates a key from a slice. Returns `None` if the length is wrong.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 bytes.try_into().ok().map(Self::new)
             }
 
-            /// The key itself.
+            /// Returns the raw key bytes.
             pub fn bytes(&self) -> &[u8; KEY_LEN] {
                 &self.0
             }
@@ -93,21 +94,21 @@ macro_rules! text_key {
 }
 
 text_key! {
-    /// Unlocks the managers of a cluster with autolock. `Display` shows it, `Debug` never does.
+    /// Key that unlocks the managers of a cluster with autolock enabled. `Display` prints the key; `Debug` redacts it.
     UnlockKey, "SWMKEY-1-"
 }
 
 text_key! {
-    /// Opens the snapshots of a cluster. `Display` shows it, `Debug` never does.
+    /// Key that decrypts cluster snapshots. `Display` prints the key; `Debug` redacts it.
     RecoveryKey, "SWMSNAP-1-"
 }
 
-/// The wrapped secret cannot be opened: the key is another one, or the secret is damaged.
+/// Error returned when a secret cannot be unwrapped because the key is wrong or the data is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it does not open with this key")]
+#[error("decryption failed with this key")]
 pub struct WrongKey;
 
-/// A key that wraps other secrets.
+/// A key-encryption key.
 #[derive(Clone)]
 pub struct WrapKey(Zeroizing<[u8; KEY_LEN]>);
 
@@ -124,24 +125,24 @@ impl From<&UnlockKey> for WrapKey {
 }
 
 impl WrapKey {
-    /// A new one.
+    /// Generates a random key.
     pub fn generate() -> Result<Self, CaError> {
         Ok(Self(Zeroizing::new(random()?)))
     }
 
-    /// The key with these bytes; `None` if they have another length.
+    /// Creates a key from a slice. Returns `None` if the length is wrong.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(|key| Self(Zeroizing::new(key)))
     }
 
-    /// The key itself.
+    /// Returns the raw key bytes.
     pub fn bytes(&self) -> &[u8] {
         self.0.as_slice()
     }
 
-    /// Wraps `plain`. The same `context`, which names the kind of secret, is needed to open it.
+    /// Encrypts `plaintext`. `context` identifies the kind of secret and must match when decrypting.
     pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
-        let failed = |_| CaError::malformed("secret", "it cannot be wrapped");
+        let failed = |_| CaError::malformed("secret", "encryption failed");
         let salt = random()?;
         let key = self.derive(&salt).map_err(|_| failed(WrongKey))?;
         let mut body = plaintext.to_vec();
@@ -150,7 +151,7 @@ impl WrapKey {
         Ok([&salt[..], &body].concat())
     }
 
-    /// Opens a secret that [`Self::wrap`] made.
+    /// Decrypts a secret produced by [`Self::wrap`].
     pub fn open(&self, context: &str, wrapped: &[u8]) -> Result<Zeroizing<Vec<u8>>, WrongKey> {
         let (salt, body) = wrapped.split_first_chunk::<SALT_LEN>().ok_or(WrongKey)?;
         let mut body = Zeroizing::new(body.to_vec());
@@ -168,7 +169,7 @@ impl WrapKey {
     }
 }
 
-/// A constant nonce. Each salt gives another key, which is used once.
+/// Returns a constant nonce. This is safe because each salt derives a different key, which is used only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

@@ -1,5 +1,5 @@
-//! The accepted connections that are open. A certificate is checked only when a connection begins, so the connections of a node
-//! that was removed or demoted since then must be closed from here.
+//! Registry of open accepted connections. Certificates are verified only during the handshake, so the connections of a
+//! node that is later removed or demoted must be closed explicitly.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::Caller;
 
-/// All open connections of a listener. Clones share it.
+/// The open connections of a listener. Clones share the registry.
 #[derive(Clone, Default)]
 pub(crate) struct OpenConnections(Arc<Mutex<Connections>>);
 
@@ -24,12 +24,12 @@ struct Connections {
 
 struct Entry {
     caller: Caller,
-    /// As shown, leaf first; empty without certificate.
+    /// Peer certificate chain, leaf first. Empty for anonymous callers.
     chain: Vec<CertificateDer<'static>>,
     cancel: CancellationToken,
 }
 
-/// An open connection. Dropping it removes it from the list.
+/// Handle to an open connection. Unregisters the connection when dropped.
 pub(crate) struct OpenConnection {
     open: OpenConnections,
     id: u64,
@@ -37,7 +37,7 @@ pub(crate) struct OpenConnection {
 }
 
 impl OpenConnections {
-    /// Adds a connection.
+    /// Registers a connection.
     pub fn register(&self, caller: Caller, chain: Vec<CertificateDer<'static>>) -> OpenConnection {
         let cancel = CancellationToken::new();
         let id = self.with(|open| {
@@ -49,7 +49,7 @@ impl OpenConnections {
         OpenConnection { open: self.clone(), id, cancel: Box::pin(cancel.cancelled_owned()) }
     }
 
-    /// Closes `unwanted` connections and returns their number.
+    /// Closes the connections that match `should_close` and returns their count.
     pub fn close(
         &self,
         should_close: impl Fn(&Caller, &[CertificateDer<'static>]) -> bool,
@@ -67,7 +67,7 @@ impl OpenConnections {
 }
 
 impl OpenConnection {
-    /// Ready when the connection must be closed.
+    /// Returns `Ready` when the connection must be closed.
     pub fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.cancel.as_mut().poll(cx)
     }

@@ -1,5 +1,5 @@
-//! Lets a node whose certificate has expired get a new one: it proves that it has the key of the old one. Whether it is
-//! still a member is decided by the managers.
+//! Recovery from an expired node certificate. The node obtains a new certificate by proving possession of the expired
+//! certificate's key. The managers separately check that it is still a member.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::{KeyPair, SigningKey};
@@ -12,15 +12,15 @@ use crate::credentials::{anonymous_tls, connect_lazily};
 use crate::trust::{TimeCheck, TrustStore, Verifier, parse_chain};
 use crate::{CaError, Identity};
 
-/// Beginning of the signed text, which no other signature of a node has.
+/// Domain separation prefix of the signed message.
 const SIGNATURE_DOMAIN: &[u8] = b"swarm: recover the certificate of a node\0";
 
-/// The proven content of such a request.
+/// Verified contents of a recovery request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// The node that the expired certificate names.
+    /// Node ID in the expired certificate.
     pub node_id: String,
-    /// From when the certificate was valid, seconds since 1970.
+    /// Start of the certificate's validity period, in seconds since the Unix epoch.
     pub not_before: i64,
 }
 
@@ -33,8 +33,9 @@ pub fn prove(identity: &Identity, csr_der: &[u8]) -> Result<Vec<u8>, CaError> {
     key.sign(&message).map_err(|e| CaError::malformed("proof of the node key", e))
 }
 
-/// Checks that `chain_pem` was issued to a node of `cluster_id` by one of the roots in `roots_pem`, whatever its dates, and
-/// that the caller has its key. A copied request is harmless, because the new certificate is useless without the new key.
+/// Verifies that `chain_pem` was issued to a node of `cluster_id` by a root CA in `roots_pem`, ignoring validity dates,
+/// and that the caller holds its key. Replaying a request is harmless, because the new certificate is useless without
+/// the new key.
 pub fn check(
     chain_pem: &str,
     csr_der: &[u8],
@@ -45,10 +46,13 @@ pub fn check(
     let chain = parse_chain(chain_pem)?;
     let invalid = |e: &dyn std::fmt::Display| CaError::malformed("expired certificate", e);
     TrustStore::from_pem(roots_pem)?.verify_ignoring_time(&chain).map_err(|e| invalid(&e))?;
-    let leaf = chain.first().ok_or_else(|| invalid(&"there is none"))?;
+    let leaf = chain.first().ok_or_else(|| invalid(&"no certificate found"))?;
     let subject = Subject::from_der(leaf)?;
     if subject.cluster_id != cluster_id {
-        return Err(invalid(&format!("is of swarm {}, not {cluster_id}", subject.cluster_id)));
+        return Err(invalid(&format!(
+            "belongs to swarm {}, expected {cluster_id}",
+            subject.cluster_id
+        )));
     }
     let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| invalid(&e))?;
     let key = UnparsedPublicKey::new(
@@ -56,12 +60,12 @@ pub fn check(
         parsed.public_key().subject_public_key.data.as_ref(),
     );
     key.verify(&signed_message(cluster_id, csr_der), signature)
-        .map_err(|_| invalid(&"the request is not signed by its key"))?;
+        .map_err(|_| invalid(&"the request is not signed with the certificate's key"))?;
     Ok(Claim { node_id: subject.node_id, not_before: subject.not_before })
 }
 
-/// A channel to a manager at `addr` for a node without a valid certificate. The manager's certificate may have expired too,
-/// so only its signatures are verified, against the roots that `identity` trusts.
+/// Creates a channel to the manager at `addr` for a node without a valid certificate. The manager's certificate may also
+/// have expired, so only its signatures are verified against the root CAs of `identity`.
 pub fn recovery_channel(addr: &str, identity: &Identity) -> Result<Channel, CaError> {
     let trust = identity.trust();
     let verifier = Verifier::new(trust, TimeCheck::Skip, Some(&identity.cluster_id));
@@ -104,12 +108,18 @@ mod tests {
         let not_before = identity.tls_info().not_before;
         assert_eq!(claim, Claim { node_id: "n1".into(), not_before });
         let (_, other) = new_csr().unwrap();
-        assert!(check(&other, &proof, pem, "c1").is_err(), "of another request");
-        assert!(check(&csr, &proof, pem, "c2").is_err(), "of another swarm");
-        assert!(check(&csr, b"", pem, "c1").is_err(), "without proof");
+        assert!(check(&other, &proof, pem, "c1").is_err(), "proof for another request should fail");
+        assert!(check(&csr, &proof, pem, "c2").is_err(), "proof for another swarm should fail");
+        assert!(check(&csr, b"", pem, "c1").is_err(), "missing proof should fail");
         let foreign = Root::generate("c1", SystemTime::now()).unwrap();
-        assert!(check(&csr, &proof, foreign.certificate_pem(), "c1").is_err(), "of another root");
+        assert!(
+            check(&csr, &proof, foreign.certificate_pem(), "c1").is_err(),
+            "untrusted root CA should fail"
+        );
         let forged = prove(&expired(&root, "c1"), &csr).unwrap();
-        assert!(check(&csr, &forged, pem, "c1").is_err(), "with another key");
+        assert!(
+            check(&csr, &forged, pem, "c1").is_err(),
+            "proof signed with another key should fail"
+        );
     }
 }

@@ -1,6 +1,5 @@
-//! The certificate of the registry that a cluster runs for itself. It signs itself: no root of the cluster vouches for it, so
-//! whoever runs the registry can pass for neither a node nor a port of Docker's API. Nodes believe it because the managers tell
-//! them to, and only for that registry.
+//! Self-signed certificate for the cluster registry. It is not signed by the root CA, so the registry cannot impersonate
+//! a node or a Docker API listener. Managers distribute it to the nodes, which trust it only for the registry.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,15 +9,15 @@ use zeroize::Zeroizing;
 
 use crate::{BACKDATE, CaError};
 
-/// As long as a root's: with its registry, it is made anew.
+/// Validity period, equal to that of a root CA. The certificate is regenerated only when the registry is recreated.
 const VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
-/// A certificate for these names and addresses, and its key, PEM.
+/// Generates a certificate for the specified DNS names and IP addresses. Returns the certificate and key as PEM.
 pub fn registry_certificate(
     names: Vec<String>,
     now: SystemTime,
 ) -> Result<(String, Zeroizing<String>), CaError> {
-    let malformed = |e| CaError::malformed("certificate of the registry", e);
+    let malformed = |e| CaError::malformed("registry certificate", e);
     let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
     let mut params = CertificateParams::new(names).map_err(malformed)?;
     params.distinguished_name.push(DnType::CommonName, "registry");

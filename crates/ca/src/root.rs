@@ -1,4 +1,4 @@
-//! The cluster's root certificate, whose key signs all others: ECDSA P-256 unless the user supplies another.
+//! The cluster's root CA, which signs all other certificates. Uses ECDSA P-256 unless the user supplies a CA.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,12 +21,12 @@ mod leaf;
 #[cfg(test)]
 mod tests;
 
-/// Time for which a new root is valid.
+/// Validity period of a generated root CA.
 const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// Certificates are valid from this long before their creation, for nodes whose clocks are behind.
+/// Amount by which certificates are backdated, to tolerate nodes with slow clocks.
 pub const BACKDATE: Duration = Duration::from_secs(24 * 3600);
 
-/// The root certificate, with its key where this node may sign.
+/// A root CA certificate, with its private key if this node can sign.
 #[derive(Clone)]
 pub struct Root {
     certificate_pem: String,
@@ -35,7 +35,7 @@ pub struct Root {
 }
 
 impl Root {
-    /// A new root for a new cluster.
+    /// Generates a root CA for a new cluster.
     pub fn generate(cluster_id: &str, now: SystemTime) -> Result<Self, CaError> {
         let key = KeyPair::generate().map_err(|e| CaError::malformed("root key", e))?;
         let key = Zeroizing::new(key);
@@ -52,7 +52,7 @@ impl Root {
         Self::from_pem(&certificate.pem(), Some(&key_pem))
     }
 
-    /// Reads a root; of several certificates the first.
+    /// Parses a root CA from the first certificate in `certificate_pem`.
     pub fn from_pem(certificate_pem: &str, key_pem: Option<&str>) -> Result<Self, CaError> {
         let certificate = CertificateDer::from_pem_slice(certificate_pem.as_bytes())
             .map_err(|e| CaError::malformed("root certificate", e))?;
@@ -63,7 +63,7 @@ impl Root {
         })
     }
 
-    /// All roots in `pem`, without keys.
+    /// Parses all root CA certificates in `pem`, without keys.
     pub fn from_pem_bundle(pem: &str) -> Result<Vec<Self>, CaError> {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
         let parse_root = |certificate: Result<CertificateDer<'static>, _>| {
@@ -75,28 +75,28 @@ impl Root {
         certificates.map(parse_root).collect()
     }
 
-    /// The certificate, PEM.
+    /// Returns the PEM-encoded certificate.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// The certificate, DER.
+    /// Returns the DER-encoded certificate.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The key, PKCS#8 PEM, if this node has it.
+    /// Returns the private key as PKCS#8 PEM, if available.
     pub fn key_pem(&self) -> Option<&str> {
         self.key_pem.as_ref().map(|key| key.as_str())
     }
 
-    /// SHA-256 of the certificate's DER in 50 characters of base 36: what a join token pins.
+    /// Returns the digest pinned by join tokens: the SHA-256 of the DER certificate as 50 base 36 digits.
     pub fn digest(&self) -> String {
         der_digest(&self.certificate)
     }
 
-    /// Passes this root's key to `make` and returns the certificate that it signs, PEM. The key is read for this call and
-    /// wiped.
+    /// Calls `build` with this CA as the issuer and returns the signed certificate as PEM. The key is parsed for each
+    /// call and zeroized afterward.
     fn sign(
         &self,
         context: &'static str,
@@ -111,7 +111,7 @@ impl Root {
     }
 }
 
-/// A certificate as text (RFC 7468): base 64 in lines of 64.
+/// Encodes a certificate as PEM (RFC 7468), with 64-character lines.
 fn to_pem(certificate: &CertificateDer<'_>) -> String {
     let text = base64::engine::general_purpose::STANDARD.encode(certificate);
     let lines: Vec<_> = text.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();

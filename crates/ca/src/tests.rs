@@ -1,4 +1,4 @@
-//! Real connections over loopback: who is let in, who is not, and who has to go.
+//! TLS tests over loopback: accepted, rejected and revoked peers.
 
 use std::io;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ struct TestNode {
     role: NodeRole,
     cluster: &'static str,
     validity: Duration,
-    /// The issuer's clock.
+    /// Time of issuance, by the issuer's clock.
     issued: SystemTime,
-    /// The node's own clock when it came.
+    /// Time of receipt, by the node's clock.
     received: SystemTime,
 }
 
@@ -58,7 +58,7 @@ fn worker(root: &Root) -> Credentials {
     TestNode::new("w1", NodeRole::Worker).issued_by(root)
 }
 
-/// One connection from a client with `tls` to a server with `server`: what the server sees, and the client's end.
+/// Connects a client configured with `tls` to `server`. Returns the server-side and client-side results.
 async fn connect(
     server: &Credentials,
     tls: ClientConfig,
@@ -74,14 +74,14 @@ async fn connect(
         let name = ServerName::try_from(name.to_owned()).unwrap();
         let tcp = TcpStream::connect(addr).await?;
         let mut stream = TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?;
-        // The server's verdict on the client comes after the client's own handshake is done.
+        // In TLS 1.3 the client finishes its handshake before the server verifies it.
         stream.write_all(b"?").await?;
         Ok(stream)
     };
     tokio::join!(accept, connect)
 }
 
-/// Who the server sees, or why there is no connection.
+/// Returns the caller identified by the server, or the handshake error.
 async fn handshake(
     server: &Credentials,
     client: &Credentials,
@@ -110,7 +110,7 @@ async fn rejects_wrong_server_role_or_id() {
     assert!(message.starts_with("client: ") && message.contains("not valid for name"), "{message}");
     let message = handshake(&manager(&root), &worker(&root), "m2").await.unwrap_err();
     assert!(message.contains("not valid for name"), "{message}");
-    // Its name would do; its role does not.
+    // The name matches, but the role does not.
     let impostor = TestNode::new("swarm-manager", NodeRole::Worker).issued_by(&root);
     let message = handshake(&impostor, &manager(&root), "swarm-manager").await.unwrap_err();
     assert!(message.contains("node swarm-manager is not a manager"), "{message}");
@@ -122,13 +122,13 @@ async fn both_sides_reject_foreign_root_or_cluster() {
     let message =
         handshake(&manager(&trusted), &worker(&foreign), "swarm-manager").await.unwrap_err();
     assert!(message.starts_with("client: "), "{message}");
-    // Both trust both roots: only the clusters differ.
+    // Same root CA, different cluster ID.
     let outsider = TestNode { cluster: "c2", ..TestNode::new("x", NodeRole::Manager) };
     let message = handshake(&outsider.issued_by(&trusted), &worker(&trusted), "swarm-manager")
         .await
         .unwrap_err();
-    assert!(message.contains("the certificate is of swarm c2, this is swarm c1"), "{message}");
-    // A client that does not look at the cluster is looked at by the server.
+    assert!(message.contains("the certificate belongs to swarm c2, expected c1"), "{message}");
+    // The server checks the cluster ID independently of the client.
     let tls = outsider.issued_by(&trusted).client_tls().unwrap();
     let (accepted, _) = connect(&manager(&trusted), tls, "swarm-manager").await;
     assert!(accepted.is_err());
@@ -151,7 +151,7 @@ async fn server_verifies_client_cluster_id() {
         )));
     let (accepted, _) = connect(&manager(&root), tls, "swarm-manager").await;
     let message = accepted.err().unwrap().to_string();
-    assert!(message.contains("the certificate is of swarm c2, this is swarm c1"), "{message}");
+    assert!(message.contains("the certificate belongs to swarm c2, expected c1"), "{message}");
 }
 
 #[tokio::test]
@@ -204,7 +204,7 @@ async fn both_sides_reject_expired_certificate() {
 async fn short_lived_certificates_tolerate_clock_skew() {
     let root = root();
     let now = SystemTime::now();
-    // The host's clock is the one that is right here; so it is the cluster's that differs.
+    // The host clock cannot be changed, so skew the cluster clock instead.
     for cluster in [now, now - (DAY - HOUR), now + (DAY - HOUR)] {
         let issue = |node, role| {
             TestNode { validity: HOUR, issued: cluster, received: now, ..TestNode::new(node, role) }
@@ -212,7 +212,7 @@ async fn short_lived_certificates_tolerate_clock_skew() {
         };
         let (server, client) = (issue("m1", NodeRole::Manager), issue("w1", NodeRole::Worker));
         handshake(&server, &client, "swarm-manager").await.unwrap();
-        // A joiner knows no difference yet.
+        // A joining node has not measured its clock offset yet.
         let trust = Arc::new(TrustStore::from_pem(root.certificate_pem()).unwrap());
         let ahead = TimeCheck::Corrected(MAX_SKEW.as_secs().try_into().unwrap());
         let tls = anonymous_tls(Arc::new(Verifier::new(trust, ahead, None))).unwrap();
@@ -239,7 +239,11 @@ async fn disconnect_aborts_matching_connections() {
     assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     assert!(accepted.write_all(b"!").await.is_err());
     drop(accepted);
-    assert_eq!(server.disconnect(node_filter("w1")), 0, "it is forgotten");
+    assert_eq!(
+        server.disconnect(node_filter("w1")),
+        0,
+        "dropped connection should be unregistered"
+    );
 }
 
 #[tokio::test]

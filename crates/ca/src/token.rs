@@ -1,5 +1,5 @@
-//! Join tokens: `SWMTKN-1-<root digest, 50 base-36 characters>-<secret, 25>`. The digest pins the root before the secret is
-//! shown to anyone.
+//! Join tokens in the format `SWMTKN-1-<root CA digest>-<secret>`, with 50 and 25 base 36 digits respectively. The
+//! digest lets a joining node verify the root CA before it sends the secret.
 
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
@@ -13,32 +13,33 @@ use crate::{Root, digest};
 const PREFIX: &str = "SWMTKN";
 const VERSION: &str = "1";
 
-/// A parsed join token. Whoever knows its secret can join, so `Debug` never prints it.
+/// A parsed join token. The secret grants access to the cluster, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     digest: String,
     secret: String,
 }
 
-/// Why a text is not a join token.
+/// Error returned for a malformed join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid join token: want SWMTKN-1-<50 characters>-<25 characters>, as join-token prints it"
+    "invalid join token: expected SWMTKN-1-<50 characters>-<25 characters>, as printed by \
+     join-token"
 )]
 pub struct TokenError;
 
 impl JoinToken {
-    /// A new token for `root`.
+    /// Generates a token for `root`.
     pub fn generate(root: &Root, rng: &mut impl Rng) -> Self {
         Self { digest: root.digest(), secret: new_id(rng) }
     }
 
-    /// Digest of the root certificate that it names.
+    /// Returns the digest of the pinned root CA.
     pub fn digest(&self) -> &str {
         &self.digest
     }
 
-    /// Whether `given` is this token. Takes the same time wherever they differ.
+    /// Compares two tokens in constant time.
     pub fn matches(&self, other: &JoinToken) -> bool {
         let digest = self.digest.as_bytes().ct_eq(other.digest.as_bytes());
         let secret = self.secret.as_bytes().ct_eq(other.secret.as_bytes());

@@ -1,8 +1,7 @@
-//! Verifies the certificate at the other end of every connection: chain, name, role and cluster.
+//! Peer certificate verification: chain, name, role and cluster ID.
 //!
-//! Clocks differ, so time is read twice: from the host's clock, and from that clock corrected by its difference to the
-//! managers' clock, which was measured when the own certificate was issued. A certificate is accepted if it is valid at
-//! either time.
+//! To tolerate clock skew, a certificate is accepted if it is valid either by the host clock or by the host clock
+//! corrected for its offset to the managers. The offset is measured when the local node's certificate is issued.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -24,10 +23,10 @@ use crate::CaError;
 use crate::caller::{MANAGER_UNIT, Subject};
 use crate::digest::der_digest;
 
-/// Largest difference between clocks that is corrected.
+/// Maximum clock offset that is corrected.
 pub const MAX_SKEW: Duration = Duration::from_secs(24 * 3600);
 
-/// The roots that a node trusts.
+/// The root CAs that a node trusts.
 pub(crate) struct TrustStore {
     roots: Vec<(String, RootCertStore)>,
     all: RootCertStore,
@@ -35,7 +34,7 @@ pub(crate) struct TrustStore {
 }
 
 impl TrustStore {
-    /// Reads root certificates in PEM.
+    /// Parses PEM-encoded root certificates.
     pub fn from_pem(pem: &str) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
         let (mut roots, mut all) = (Vec::new(), RootCertStore::empty());
@@ -46,17 +45,17 @@ impl TrustStore {
             roots.push((der_digest(&certificate), store));
         }
         if roots.is_empty() {
-            return Err(malformed(&"there is none"));
+            return Err(malformed(&"no certificate found"));
         }
         Ok(Self { roots, all, provider: provider() })
     }
 
-    /// Digests of the roots, in their order.
+    /// Returns the digests of the root CAs, in order.
     pub fn digests(&self) -> Vec<String> {
         self.roots.iter().map(|(digest, _)| digest.clone()).collect()
     }
 
-    /// Digest of the trusted root whose own key signed `leaf`.
+    /// Returns the digest of the trusted root CA that directly signed `leaf`.
     pub fn issuer(&self, leaf: &CertificateDer<'_>) -> Option<String> {
         let signed = |root: &RootCertStore| {
             last_valid_time(leaf).and_then(|at| self.verify_chain(root, leaf, &[], at)).is_ok()
@@ -64,7 +63,7 @@ impl TrustStore {
         self.roots.iter().find(|(_, root)| signed(root)).map(|(digest, _)| digest.clone())
     }
 
-    /// Verifies that `chain`, leaf first, leads to a trusted root, whatever its dates.
+    /// Verifies `chain` (leaf first) against the trusted root CAs, ignoring validity dates.
     pub fn verify_ignoring_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         let empty = Error::InvalidCertificate(CertificateError::BadEncoding);
         let (leaf, rest) = chain.split_first().ok_or(empty)?;
@@ -85,32 +84,32 @@ impl TrustStore {
     }
 }
 
-/// The last second of a certificate's validity, at which its issuers were valid too.
+/// Returns the last second of the certificate's validity period, at which its issuers are also valid.
 fn last_valid_time(leaf: &CertificateDer<'_>) -> Result<UnixTime, Error> {
     let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
     let last = u64::try_from(subject.not_after - 1).unwrap_or(0);
     Ok(UnixTime::since_unix_epoch(Duration::from_secs(last)))
 }
 
-/// The time at which a certificate must be valid.
+/// Policy for checking validity dates.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeCheck {
-    /// Now, by the host's clock or by that clock set back by this many seconds.
+    /// Check against the host clock, or the host clock minus this offset in seconds.
     Corrected(i64),
-    /// Any time: only signatures are verified.
+    /// Ignore validity dates and verify only signatures.
     Skip,
 }
 
-/// Verifies the other end of a connection.
+/// Verifier for client and server certificates of cluster members.
 pub(crate) struct Verifier {
     trust: Arc<TrustStore>,
     time_check: TimeCheck,
-    /// The expected cluster; `None` before it is known.
+    /// Expected cluster ID, or `None` if it is not known yet.
     cluster_id: Option<String>,
 }
 
 impl Verifier {
-    /// Accepts members of `cluster_id`.
+    /// Creates a verifier that accepts members of `cluster_id`.
     pub fn new(trust: Arc<TrustStore>, time_check: TimeCheck, cluster_id: Option<&str>) -> Self {
         Self { trust, time_check, cluster_id: cluster_id.map(str::to_owned) }
     }
@@ -131,7 +130,7 @@ impl Verifier {
         let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
         match &self.cluster_id {
             Some(expected) if *expected != subject.cluster_id => Err(Error::General(format!(
-                "the certificate is of swarm {}, this is swarm {expected}",
+                "the certificate belongs to swarm {}, expected {expected}",
                 subject.cluster_id
             ))),
             _ => Ok(subject),
@@ -151,7 +150,7 @@ impl Verifier {
             Err(error) if is_time_error(&error) && offset != 0 => {
                 let now = now.as_secs().saturating_add_signed(offset.saturating_neg());
                 let corrected = UnixTime::since_unix_epoch(Duration::from_secs(now));
-                // The first error is returned, because it refers to the clock that the user sees.
+                // Return the first error, because it refers to the host clock that is visible to the user.
                 let retried = self.trust.verify_chain(roots, leaf, intermediates, corrected);
                 retried.map_err(|_| error)
             }
@@ -227,7 +226,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn client_auth_mandatory(&self) -> bool {
-        // A joining node has no certificate yet. Each call decides whether it allows that.
+        // A joining node has no certificate yet. Anonymous access is authorized per RPC.
         false
     }
 
@@ -274,7 +273,7 @@ impl std::fmt::Debug for Verifier {
     }
 }
 
-/// The error for TLS 1.2, which no connection here uses.
+/// Returns the error for a TLS 1.2 handshake. Only TLS 1.3 is supported.
 pub(crate) fn tls12_error() -> Error {
     PeerIncompatible::Tls12NotOffered.into()
 }
@@ -283,13 +282,13 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-/// Certificates in PEM, in their order.
+/// Parses all certificates in `pem`, in order.
 pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaError> {
     let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
     certificates.collect::<Result<_, _>>().map_err(|e| CaError::malformed("certificate", e))
 }
 
-/// Seconds by which the clock at `local` is ahead of the one at `remote`, limited to [`MAX_SKEW`] either way.
+/// Returns how many seconds `local` is ahead of `remote`, clamped to [`MAX_SKEW`] in both directions.
 pub(crate) fn offset(local: SystemTime, remote: SystemTime) -> i64 {
     let seconds = |time: SystemTime| {
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();

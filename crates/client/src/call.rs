@@ -1,5 +1,5 @@
-//! Calls for the cluster's objects, repeated over a change of leader or a restart of the daemon. All attempts bear one name,
-//! so what is asked for is done once.
+//! Control API calls that are retried across leader changes and daemon restarts. All attempts share one request ID, so
+//! the operation is executed at most once.
 
 use std::time::Duration;
 
@@ -14,22 +14,23 @@ use tonic::{Request, Response, Status};
 use crate::error::{CallError, denial_reason, is_transient, may_depend_on_role};
 use crate::{Client, Transport};
 
-/// An election takes up to 2 s, its retry as much again, a daemon's restart some seconds; then there
-/// is no quorum rather than no leader yet.
+/// Default retry timeout. Covers two elections of up to 2 s each and a daemon restart; a longer outage indicates a loss
+/// of quorum.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
-/// After this time whoever waits is told why.
+/// Delay before the retry callback is invoked.
 const NOTIFY_DELAY: Duration = Duration::from_secs(3);
-/// How long a change is asked for again whose outcome is open: on a busy host elections may fail several times.
+/// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy host.
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Between two attempts: short against an election, long against a round trip.
+/// Delay between attempts: much shorter than an election and much longer than a round trip.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
-/// A manager without quorum may keep a read waiting.
+/// Timeout for one attempt. A manager without quorum can block a read.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The control service, asked under one name.
+/// Control API client that attaches one request ID to all requests.
 pub type Control = ControlClient<InterceptedService<Transport, RequestIdInterceptor>>;
 
-/// Names a request: a manager that has carried it out does not do it again, and says what it said.
+/// Attaches a request ID. A manager that has already executed the request returns the original response instead of
+/// executing it again.
 #[derive(Debug, Clone)]
 pub struct RequestIdInterceptor {
     id: MetadataValue<Ascii>,
@@ -37,10 +38,10 @@ pub struct RequestIdInterceptor {
 }
 
 impl RequestIdInterceptor {
-    #[expect(clippy::expect_used, reason = "ids are letters and digits")]
+    #[expect(clippy::expect_used, reason = "IDs are alphanumeric")]
     fn new(reads_replica: bool) -> Self {
         let id = swarm_api::id::random_id();
-        Self { id: id.parse().expect("letters and digits are ASCII"), reads_replica }
+        Self { id: id.parse().expect("request ID should be ASCII"), reads_replica }
     }
 }
 
@@ -54,7 +55,7 @@ impl Interceptor for RequestIdInterceptor {
     }
 }
 
-/// `client.call` with a request that is sent anew at every attempt.
+/// Invokes a control API method through [`Client::call`], cloning the request for each attempt.
 #[macro_export]
 macro_rules! call {
     ($client:expr, $method:ident, $request:expr) => {{
@@ -69,8 +70,9 @@ macro_rules! call {
 }
 
 impl Client {
-    /// Asks a manager for `method`, again while it has no leader or is being restarted. All attempts bear one name, so what
-    /// it asks for is done once, and a change that may have been made is asked for until that is certain.
+    /// Calls `method`, retrying while there is no leader or the daemon is restarting. All attempts share one request ID,
+    /// so the operation is executed at most once. A write that may have been applied is retried for longer to determine
+    /// its outcome.
     pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T, CallError>
     where
         F: Fn(Control) -> Fut,
@@ -83,7 +85,7 @@ impl Client {
             let response =
                 match timeout(ATTEMPT_TIMEOUT, attempt(self.control(interceptor.clone()))).await {
                     Ok(response) => response,
-                    Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+                    Err(_) => Err(Status::deadline_exceeded("request timed out")),
                 };
             let status = match response {
                 Ok(response) => return Ok(response.into_inner()),
@@ -116,7 +118,8 @@ impl Client {
         }
     }
 
-    /// What the refusal of a call means: a wrong kind of node explains more than the answer does.
+    /// Converts a failed status into a [`CallError`]. If the node is not a usable manager, that is reported instead of
+    /// the status.
     pub async fn classify_error(&self, status: Status) -> CallError {
         if let Some(reason) = denial_reason(&status) {
             return CallError::Rejected(Status::permission_denied(reason));
@@ -127,13 +130,13 @@ impl Client {
         CallError::Rejected(status)
     }
 
-    /// What the daemon says of itself, if it answers.
+    /// Returns the daemon's node information, or `None` if the request fails.
     async fn info(&self) -> Option<InfoResponse> {
         self.node().info(InfoRequest {}).await.ok().map(Response::into_inner)
     }
 }
 
-/// Whether the call of this name changes anything: all others read.
+/// Returns whether `method` modifies the cluster state.
 fn is_write(method: &str) -> bool {
     !["get_", "list_", "explain_", "simulate_"].iter().any(|verb| method.starts_with(verb))
 }
@@ -144,13 +147,14 @@ mod tests {
 
     use super::*;
 
-    /// To a daemon that has ended.
+    /// Returns a client for a daemon that is not running.
     fn client() -> Client {
         let missing = tempfile::tempdir().unwrap().path().join("socket");
         Client::new(missing)
     }
 
-    /// What comes of `method` if the first attempt is answered with `first` and all others until `until` find no leader.
+    /// Calls `method` with the first attempt failing with `first`, and later attempts finding no leader until `until`
+    /// has elapsed.
     async fn call_with_outage(
         client: Client,
         method: &str,
@@ -185,7 +189,7 @@ mod tests {
         .await
         .unwrap_err();
         assert!(matches!(error, CallError::Indeterminate(_)), "{error:?}");
-        // A read changes nothing, and what was never begun is not made.
+        // Reads and writes that were never started have a definite outcome.
         for (method, first) in
             [("get_service", indeterminate()), ("create_service", Status::unavailable(""))]
         {
@@ -206,7 +210,11 @@ mod tests {
         call_with_outage(retrying.clone(), "get_service", no_leader(), NOTIFY_DELAY / 2)
             .await
             .unwrap();
-        assert_eq!(CALLBACKS.load(Ordering::Relaxed), 0, "an election is no reason");
+        assert_eq!(
+            CALLBACKS.load(Ordering::Relaxed),
+            0,
+            "callback should not run during a normal election"
+        );
         call_with_outage(retrying, "get_service", no_leader(), RETRY_TIMEOUT * 2).await.unwrap();
         assert_eq!(CALLBACKS.load(Ordering::Relaxed), 1);
     }

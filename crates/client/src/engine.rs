@@ -1,4 +1,5 @@
-//! Docker's Engine API of any node: each request has a connection of its own there, whose bytes are the messages of one call.
+//! Access to the Docker Engine API of any node. Each HTTP request uses its own connection, tunneled through the messages
+//! of one gRPC stream.
 
 use std::io;
 use std::pin::Pin;
@@ -23,25 +24,26 @@ use tonic::{Status, Streaming};
 
 use crate::{Client, Transport};
 
-/// Messages that wait for a slow reader. More than these, and whoever writes waits too.
+/// Number of messages buffered for a slow reader before writes block.
 const QUEUE_CAPACITY: usize = 8;
-/// Most bytes of a message: far below the largest that is accepted, and enough that its overhead does not count.
+/// Maximum payload of a message, in bytes. Well below the message size limit, and large enough to amortize the
+/// per-message overhead.
 const MAX_CHUNK_SIZE: usize = 64 << 10;
 
-/// Why a request got no answer.
+/// Error returned when an Engine API request receives no response.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// There is no way to the node. [`Client::explain`] knows more.
+    /// The connection to the node could not be established. Use [`Client::classify_error`] for details.
     #[error("{}", .0.message())]
     Connect(Status),
-    /// The connection ended before the answer.
-    #[error("the connection to the node ended before its answer: {0}")]
+    /// The connection was closed before the response arrived.
+    #[error("the connection to the node was closed before a response was received: {0}")]
     ConnectionLost(#[from] hyper::Error),
 }
 
 impl Client {
-    /// Sends a request to the Engine API of a node, which is named by its id or name; without one, to that of the daemon itself.
-    /// The answer may be a stream, or a connection after an upgrade.
+    /// Sends a request to the Engine API of `node` (an ID or name), or of the connected daemon if `node` is `None`. The
+    /// response may be streamed or upgraded.
     pub async fn send_engine_request<B>(
         &self,
         node: Option<&str>,
@@ -53,7 +55,7 @@ impl Client {
     {
         let connection = self.connect_engine(node).await.map_err(EngineError::Connect)?;
         let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
-        // It ends with the answer, or with the last handle of an upgraded connection.
+        // The task exits when the response is complete or the last handle to the upgraded connection is dropped.
         tokio::spawn(driver.with_upgrades());
         Ok(sender.send_request(request).await?)
     }
@@ -74,33 +76,33 @@ impl Client {
         Ok(join(incoming(response?.into_inner()), writer))
     }
 
-    /// The engines of all nodes.
+    /// Returns a client for the proxy to other nodes' Engine APIs.
     pub fn engine_proxy(&self) -> EngineProxyClient<Transport> {
         EngineProxyClient::new(self.transport.clone())
     }
 }
 
-/// What the other side of a connection sends.
+/// Adapts a stream of received messages to an [`AsyncRead`].
 pub fn incoming(messages: Streaming<EngineChunk>) -> impl AsyncRead + Unpin + Send {
     let bytes = messages.map_ok(|message| message.data);
     StreamReader::new(Box::pin(bytes.map_err(stream_error)))
 }
 
-/// The end of a connection that was no end of what is sent on it.
+/// Converts the status of an aborted stream to an I/O error.
 fn stream_error(status: Status) -> io::Error {
     match std::error::Error::source(&status) {
-        Some(_) => io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was cut"),
+        Some(_) => io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was aborted"),
         None => io::Error::other(status.message().to_owned()),
     }
 }
 
-/// Takes what is to be sent on a connection, and gives it as messages. They end when the writer is shut down.
+/// Returns a writer and the stream of messages that it produces. The stream finishes when the writer is shut down.
 pub fn outgoing() -> (Outgoing, ReceiverStream<EngineChunk>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (Outgoing(PollSender::new(sender)), ReceiverStream::new(receiver))
 }
 
-/// Writes messages with pieces of what is written to it.
+/// A writer that splits its input into [`EngineChunk`] messages.
 pub struct Outgoing(PollSender<EngineChunk>);
 
 impl AsyncWrite for Outgoing {

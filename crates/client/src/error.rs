@@ -1,32 +1,32 @@
-//! Why a call was not answered. Programs act on the variant; people read what the caller makes of it.
+//! Errors from control API calls. Callers match on the variant and format their own user-facing message.
 
 use std::io;
 
 use swarm_api::{InfoResponse, LocalState, NodeRole};
 use tonic::{Code, Status};
 
-/// Why a call was not answered.
+/// Error returned by a failed call.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
-    /// The daemon would not do what was asked.
+    /// The daemon rejected the request.
     #[error("{}", .0.message())]
     Rejected(Status),
-    /// This node cannot answer for the cluster, however long one waits: it says of itself why.
-    #[error("this node is not a manager that can answer")]
+    /// The node cannot serve cluster requests, and retrying will not help. The node information contains the reason.
+    #[error("this node is not an active manager")]
     NotManager(Box<InfoResponse>),
-    /// The managers have no leader, or none that answers in time.
+    /// The cluster has no leader, or the leader did not respond in time.
     #[error("the cluster has no leader: {}", .0.message())]
     NoLeader(Status),
-    /// Nobody answers on the daemon's socket.
+    /// The daemon is not responding on its socket.
     #[error("the connection to the daemon was lost")]
     ConnectionLost,
-    /// Whether the change was made is not known; the cause says why nobody tells.
-    #[error("it is not known whether the change was made")]
+    /// The write may or may not have been applied. The source is the error that prevented confirmation.
+    #[error("the outcome of the request is unknown")]
     Indeterminate(#[source] Box<CallError>),
 }
 
 impl CallError {
-    /// What a refused call means on a node that says `info` of itself; `None`: the daemon does not answer any more.
+    /// Classifies a failed call using the node's `info`, which is `None` if the daemon no longer responds.
     pub(crate) fn new(status: Status, info: Option<InfoResponse>) -> Self {
         match info {
             None => Self::ConnectionLost,
@@ -37,15 +37,15 @@ impl CallError {
     }
 }
 
-/// Whether another attempt may succeed.
+/// Returns whether the error is transient, so that a retry may succeed.
 pub fn is_transient(status: &Status) -> bool {
     let is_broken = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-        // A daemon's own word has no cause on this side; a connection that broke has.
+        // Only transport errors have a source; a status sent by the daemon does not.
         || std::error::Error::source(status).is_some();
     is_broken && denial_reason(status).is_none()
 }
 
-/// Why no connection is made any more, if whoever makes them was told that he may not.
+/// Returns the reason if the connection failed because the client was denied access.
 pub(crate) fn denial_reason(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -58,12 +58,12 @@ pub(crate) fn denial_reason(status: &Status) -> Option<String> {
     None
 }
 
-/// Whether the refusal may be due to the kind of node that was asked.
+/// Returns whether the error may be caused by the role or state of the connected node.
 pub(crate) fn may_depend_on_role(status: &Status) -> bool {
     matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) || is_transient(status)
 }
 
-/// Whether the node is a manager, or on its way to be one.
+/// Returns whether the node is a manager or is joining as one.
 fn can_serve(info: &InfoResponse) -> bool {
     let is_manager = info.role() == NodeRole::Manager;
     is_manager && matches!(info.state(), LocalState::InCluster | LocalState::Joining)

@@ -1,8 +1,7 @@
-//! The connection to a daemon: through its unix socket, or by whatever way leads to one on another machine.
+//! Client library for `swarmd`, over its Unix socket or a caller-supplied connection to a remote daemon.
 //!
-//! [`Client`] has one method for each service of the daemon. Calls for the cluster's objects go through [`Client::call`], which
-//! survives a change of leader and names each request once. What went wrong is told as a [`CallError`]; the words for people
-//! are the caller's.
+//! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which retries across leader
+//! changes with a single request ID. Failures are reported as [`CallError`], and the caller formats them for the user.
 #![forbid(unsafe_code)]
 
 mod call;
@@ -38,38 +37,38 @@ use tower::{Service, ServiceExt};
 pub use call::{Control, RequestIdInterceptor};
 pub use error::{CallError, is_transient};
 
-/// Lists of tens of thousands of tasks fit.
+/// Maximum response size in bytes, large enough for lists of tens of thousands of tasks.
 const MAX_MESSAGE_SIZE: usize = 256 << 20;
 
-/// It is never used: who connects knows the way.
+/// Placeholder URI. The connector determines the actual address.
 const PLACEHOLDER_URI: &str = "http://localhost";
-/// Time between two pings to another machine while something is asked, and for their answers: lines may be slow, and a cut one
-/// is noticed all the same.
+/// Keepalive interval and timeout for remote connections with active requests. Tolerates slow links while still
+/// detecting broken ones.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// How requests get to the daemon.
+/// The service that carries requests to the daemon.
 pub type Transport = BoxCloneSyncService<Request<Body>, Response<Body>, Error>;
 
-/// A connection to one daemon. Clones share it.
+/// A client for one daemon. Clones share the connection.
 #[derive(Debug, Clone)]
 pub struct Client {
     transport: Transport,
-    /// Whether the manager here may answer reads from its own copy of the state.
+    /// Whether the connected manager may serve reads from its local replica.
     reads_replica: bool,
-    /// How long a call is repeated that finds no leader.
+    /// Maximum time to retry a call while there is no leader.
     retry_timeout: Duration,
-    /// Is told why a call takes long.
+    /// Callback invoked with the cause when a call is delayed by retries.
     on_retry: Option<fn(&CallError)>,
 }
 
 impl Client {
-    /// To the daemon that listens on `socket`, now or later: nothing is sent before the first call.
+    /// Creates a client for the Unix socket at `socket`. The connection is established on the first call.
     pub fn new(socket: PathBuf) -> Self {
         let connect = move || UnixStream::connect(socket.clone());
         Self::connect_lazy(Endpoint::from_static(PLACEHOLDER_URI), connect)
     }
 
-    /// To a daemon on another machine. `connect` makes each new connection, the first one at the first call.
+    /// Creates a client for a remote daemon. `connect` opens each connection, starting with the first call.
     pub fn with_connector<F, C>(connect: impl Fn() -> F + Send + 'static) -> Self
     where
         F: Future<Output = io::Result<C>> + Send + 'static,
@@ -95,14 +94,14 @@ impl Client {
         ))
     }
 
-    /// To the daemon that this process is: `services` answer without a connection.
+    /// Creates a client that calls `services` in the same process, without a connection.
     pub fn in_process<S>(services: S) -> Self
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
     {
-        // Services of gRPC are not `Sync`: the lock is held only to clone them.
+        // gRPC services are not `Sync`. The lock is held only while cloning them.
         let services = Arc::new(Mutex::new(services));
         Self::from_transport(BoxCloneSyncService::new(tower::service_fn(move |request| {
             let services = services.lock().clone();
@@ -114,70 +113,70 @@ impl Client {
         Self { transport, reads_replica: false, retry_timeout: call::RETRY_TIMEOUT, on_retry: None }
     }
 
-    /// Calls are repeated for so long while there is no leader, in place of the time that an election takes: for whoever
-    /// follows something that goes on without him.
+    /// Sets how long calls are retried while there is no leader. The default covers one election; use a longer timeout
+    /// to monitor a long-running operation.
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
     }
 
-    /// A call that has to wait for longer than an election takes says so, once, and what it waits for.
+    /// Sets a callback that is invoked once, with the cause, when a call is delayed for longer than an election.
     pub fn with_retry_callback(self, on_retry: fn(&CallError)) -> Self {
         Self { on_retry: Some(on_retry), ..self }
     }
 
-    /// Reads cost no way to the leader from now on. They show what was true a moment ago, and all that was changed through
-    /// this daemon.
+    /// Enables replica reads, which avoid a round trip to the leader. Results may be slightly stale, but include all
+    /// writes sent through this daemon.
     pub fn with_replica_reads(self) -> Self {
         Self { reads_replica: true, ..self }
     }
 
-    /// Cluster objects, asked under one name.
+    /// Returns a control API client that sends one request ID.
     fn control(&self, interceptor: RequestIdInterceptor) -> Control {
         ControlClient::with_interceptor(self.transport.clone(), interceptor)
             .max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// The node itself.
+    /// Returns a client for controlling the connected node.
     pub fn node(&self) -> NodeControlClient<Transport> {
         NodeControlClient::new(self.transport.clone())
     }
 
-    /// The node's images.
+    /// Returns a client for the node's images.
     pub fn images(&self) -> ImagesClient<Transport> {
         ImagesClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// The node's volumes.
+    /// Returns a client for the node's volumes.
     pub fn volumes(&self) -> VolumesClient<Transport> {
         VolumesClient::new(self.transport.clone())
     }
 
-    /// What nodes find when they try something.
+    /// Returns a client for network diagnostics.
     pub fn diagnostics(&self) -> DiagnosticsClient<Transport> {
         DiagnosticsClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// Copies of the whole state.
+    /// Returns a client for cluster state snapshots.
     pub fn snapshots(&self) -> SnapshotsClient<Transport> {
         SnapshotsClient::new(self.transport.clone())
     }
 
-    /// Changes of cluster objects.
+    /// Returns a client for watching cluster objects.
     pub fn watch(&self) -> WatchClient<Transport> {
         WatchClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// Who did what.
+    /// Returns a client for the audit log.
     pub fn audit(&self) -> AuditClient<Transport> {
         AuditClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// What nodes, services and tasks use.
+    /// Returns a client for the resource usage of nodes, services and tasks.
     pub fn usage(&self) -> UsageClient<Transport> {
         UsageClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
-    /// Logs of tasks anywhere.
+    /// Returns a client for task logs across the cluster.
     pub fn logs(&self) -> LogsClient<Transport> {
         LogsClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }

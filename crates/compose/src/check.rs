@@ -1,17 +1,17 @@
-//! Refuses unknown and unsupported keys, and warns of keys that have no effect. It looks at keys only; values are checked
-//! by `shape` and `convert`.
+//! Rejects unknown and unsupported keys and warns about ignored keys. Only keys are checked here; `normalize` and
+//! `convert` validate values.
 
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};
 use crate::schema::{Status, find, has_children};
 use crate::view::join_path;
 
-/// Checks the keys of one file.
+/// Validates the keys of one file against the schema.
 pub fn check(root: &Node, report: &mut Report) {
     walk(root, "", "", report);
 }
 
-/// `pattern` is the path with `*` and `[]` in it.
+/// Validates `node` recursively. `pattern` is its schema path, with `*` and `[]` wildcards.
 fn walk(node: &Node, pattern: &str, path: &str, report: &mut Report) {
     if !has_children(pattern) {
         return;
@@ -36,7 +36,7 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
     let path = join_path(path, &entry.key);
     let key_pattern = join_path(pattern, &entry.key);
     let wildcard = join_path(pattern, "*");
-    // Names that the user chose may begin with `x-` or equal a key.
+    // User-defined names may start with `x-` or equal a schema key.
     if find(&wildcard).is_some() {
         return walk(&entry.node, &wildcard, &path, report);
     }
@@ -59,22 +59,22 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, report: &mut Report) {
         },
         None if entry.key.starts_with("x-") => {
             if let Some(name) = suggest_key(pattern, &entry.key) {
-                let message = format!("ignored as a key of your own: did you mean \"{name}\"?");
+                let message = format!("ignored as an extension key: did you mean \"{name}\"?");
                 report.warn(&entry.position, &path, message);
             }
         }
         None if pattern.is_empty() && entry.node.get("image").is_some() => {
-            let message = "unknown key: put it under services at the top if it is a service";
+            let message = "unknown key: services must be defined under the top-level services key";
             report.errors.push(diagnostic(message.to_owned()));
         }
         None => report.errors.push(diagnostic(unknown_key_message(pattern, &entry.key))),
     }
 }
 
-/// Keys whose value `0` has an effect: the first processor, and no swap space.
+/// Keys for which `0` is not the default: it selects CPU 0 or disables swapping.
 const ZERO_IS_SIGNIFICANT: [&str; 2] = ["services.*.cpuset", "services.*.mem_swappiness"];
 
-/// Whether the value equals the default: `privileged: false`.
+/// Returns whether the value equals the default, as in `privileged: false`.
 fn is_default(pattern: &str, node: &Node) -> bool {
     match &node.value {
         Value::Null => true,
@@ -90,11 +90,11 @@ fn is_default(pattern: &str, node: &Node) -> bool {
 fn unknown_key_message(pattern: &str, key: &str) -> String {
     match suggest_key(pattern, key) {
         Some(name) => format!("unknown key, did you mean \"{name}\"?"),
-        None => "unknown key: remove it, or begin it with x- if it is your own".to_owned(),
+        None => "unknown key: remove it, or use the x- prefix for custom keys".to_owned(),
     }
 }
 
-/// The known key that was probably meant.
+/// Suggests the schema key most similar to a misspelled `key`.
 fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
     let siblings =
         crate::schema::keys().filter_map(|schema_key| match schema_key.path.rsplit_once('.') {
@@ -102,7 +102,7 @@ fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
             None if pattern.is_empty() => Some(schema_key.path),
             _ => None,
         });
-    // A file may have a hundred thousand unknown keys.
+    // Filter by length first, because a file can contain 100,000 unknown keys.
     let length = key.chars().count();
     siblings
         .filter(|name| name.len().abs_diff(length) <= 2)
@@ -112,7 +112,7 @@ fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
         .map(|(_, name)| name)
 }
 
-/// Levenshtein distance: how many letters must be added, removed or changed to make `b` of `a`.
+/// Returns the Levenshtein distance between `a` and `b`.
 fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -148,8 +148,8 @@ mod tests {
             ),
             (
                 "services:\n  web:\n    foo: x\n",
-                "f.yaml:3:5: services.web.foo: unknown key: remove it, or begin it with x- if it \
-                 is your own",
+                "f.yaml:3:5: services.web.foo: unknown key: remove it, or use the x- prefix for \
+                 custom keys",
             ),
             ("service: {}\n", "f.yaml:1:1: service: unknown key, did you mean \"services\"?"),
             (
@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    /// A document in flow style that has the key.
+    /// Builds a flow-style YAML document containing the key at `path`.
     fn sample(path: &str) -> String {
         path.rsplit('.').fold("x".to_owned(), |inner, part| match part {
             "[]" => format!("[{inner}]"),
@@ -218,7 +218,7 @@ mod tests {
         assert!(report.errors.is_empty());
         assert_eq!(
             report.warnings,
-            ["f.yaml:2:18: services.web.expose: ignored: within a network every port is open"]
+            ["f.yaml:2:18: services.web.expose: ignored: all ports are reachable within a network"]
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Converts the merged tree to the specs of a stack. Every key that the table supports is read here, and no other.
+//! Converts the merged tree to the specs of a stack. Reads exactly the keys that the schema marks as supported.
 
 mod attachment;
 mod build;
@@ -30,7 +30,7 @@ use crate::node::{Entry, Node};
 use crate::stack::{NAMESPACE_LABEL, Stack};
 use crate::view::View;
 
-/// Turns `root` into the stack `stack`; what is wrong is noted in `report`.
+/// Converts `root` to a stack named `stack`, recording errors in `report`.
 pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Report) -> Stack {
     let root = View::new(root, "");
     let mut converter = Converter {
@@ -67,7 +67,7 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
     Stack { name, networks, secrets, configs, services, positions, warnings }
 }
 
-/// Refuses two objects of a section that are to be created under one name. `names` are those in the cluster, with the keys.
+/// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.
 fn check_duplicate_names(
     section: &str,
     names: Vec<(&str, &str)>,
@@ -83,22 +83,23 @@ fn check_duplicate_names(
         {
             let other_position = other_position
                 .map_or_else(String::new, |other_position| format!(" ({other_position})"));
-            let message =
-                format!("{other}{other_position} has the name \"{name}\" too: choose another one");
+            let message = format!(
+                "name \"{name}\" is already used by {other}{other_position}: choose a different \
+                 name"
+            );
             report.errors.push(Diagnostic { position, path, message });
         }
     }
 }
 
-/// Position of each object in the files.
+/// Returns the source position of each top-level object, keyed by path.
 fn object_positions(root: &View<'_>) -> BTreeMap<String, Position> {
     let sections = ["networks", "secrets", "configs", "services"].into_iter();
     let entries = sections.filter_map(|section| root.get(section)?.entries().ok()).flatten();
     entries.map(|(entry, view)| (view.path, entry.position.clone())).collect()
 }
 
-/// The name in the cluster of a stack's network, secret, config or volume: its own, or
-/// `<stack>_<key>`.
+/// Returns the cluster name of a stack's network, secret, config or volume: the explicit name if set, otherwise `<stack>_<key>`.
 pub fn scoped_name(stack: &str, key: &str, explicit_name: Option<&str>) -> String {
     explicit_name.map_or_else(|| format!("{stack}_{key}"), str::to_owned)
 }
@@ -110,24 +111,24 @@ struct Converter<'a> {
     report: &'a mut Report,
     /// Keys of the networks that services are attached to.
     used_networks: BTreeSet<String>,
-    /// Keys of the services that others wait for to complete.
+    /// Keys of the services that dependents require to complete.
     completion_deps: BTreeSet<String>,
-    /// Ports that services publish, by number and protocol.
+    /// Published ports, keyed by port number and protocol.
     published_ports: BTreeMap<(u32, i32), Vec<PublishedPort>>,
-    /// Whether the warning about mounts of Docker's API was given.
+    /// Whether the Docker socket mount warning was already emitted.
     warned_docker_socket: bool,
 }
 
-/// What happens to keys that describe a new object where the object is external.
+/// Handling of creation options that are set on an external object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ExternalConflict {
-    /// They have no effect.
+    /// Ignore the option with a warning.
     Ignore,
-    /// They are refused, as Docker does with volumes.
+    /// Reject the option, as Docker does for volumes.
     Reject,
 }
 
-/// The common keys of networks, secrets, configs and volumes.
+/// Fields common to networks, secrets, configs and volumes.
 struct ObjectMeta {
     name: String,
     external: bool,
@@ -141,7 +142,7 @@ impl ObjectMeta {
 }
 
 impl<'a> Converter<'a> {
-    /// Reads the object at `view`. `own` are the keys that have no effect on an external object.
+    /// Parses the common fields of the object at `view`. `create_keys` lists the keys that do not apply to external objects.
     fn object_meta(
         &mut self,
         entry: &Entry,
@@ -153,7 +154,7 @@ impl<'a> Converter<'a> {
             self.report.record(view.entries());
         }
         let explicit_name = self.report.field(view, "name", View::text);
-        // With a wrong value it is taken for external: nothing more is asked of it then.
+        // Treat an invalid value as external to avoid follow-on errors.
         let external = view.get("external").map(|view| self.report.record(view.boolean()));
         let external = external.is_some_and(|external| external.unwrap_or(true));
         let mut labels = self.report.field(view, "labels", View::pairs).unwrap_or_default();
@@ -161,7 +162,7 @@ impl<'a> Converter<'a> {
             for key in create_keys {
                 let Some(other) = view.get(key) else { continue };
                 if on_conflict == ExternalConflict::Ignore {
-                    let message = "ignored: the object is external, and stays as it is";
+                    let message = "ignored: external objects are not modified";
                     self.report.warn(&other.node.position, &other.path, message);
                     continue;
                 }
@@ -179,7 +180,7 @@ impl<'a> Converter<'a> {
         ObjectMeta { name, external, labels }
     }
 
-    /// Checks a name in the cluster.
+    /// Validates the cluster name of an object.
     fn check_name(
         &mut self,
         entry: &Entry,
@@ -192,7 +193,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Notes a problem at a key.
+    /// Records an error at the position of `entry`.
     fn report_error(&mut self, entry: &Entry, view: &View<'_>, message: impl Display) {
         self.report.errors.push(Diagnostic {
             position: Some(entry.position.clone()),
@@ -201,7 +202,7 @@ impl<'a> Converter<'a> {
         });
     }
 
-    /// The top-level object `key` of `section`.
+    /// Returns the object `key` in the top-level section `section`.
     fn top_level(&self, section: &str, key: &str) -> Option<View<'a>> {
         let section = self.root.get(section)?;
         let node = section.node.get(key)?;

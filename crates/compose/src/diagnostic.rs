@@ -1,43 +1,43 @@
-//! Problems of a compose file and their positions. They are collected, so that one run shows all.
+//! Compose file diagnostics with source positions. Errors are collected so that a single run reports all of them.
 //!
-//! Messages never contain a secret, nor the value of a variable that is not written in the file.
+//! Messages never contain a secret or the value of a variable defined outside the file.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::{Display, Formatter};
 use std::sync::Arc;
 
-/// A place in a source; lines and columns count from 1.
+/// A position in a source file. Lines and columns start at 1.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Position {
-    /// The file as the user named it, or `<stdin>`.
+    /// File name as specified by the user, or `<stdin>`.
     pub file: Arc<str>,
     pub line: usize,
     /// Column, in characters.
     pub column: usize,
 }
 
-/// `compose.yaml:12:7`
+/// Formats as `compose.yaml:12:7`.
 impl Display for Position {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
 }
 
-/// Characters of a message that are shown: it may quote a value of any length.
+/// Maximum displayed message length, in characters. Messages can quote arbitrarily long values.
 const MAX_MESSAGE_CHARS: usize = 2000;
 
-/// One thing that is wrong.
+/// An error or warning about a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Where, unless it concerns no place in a file.
+    /// Source position, if the diagnostic refers to one.
     pub position: Option<Position>,
-    /// The key's path, such as `services.web.image`; empty for the whole file.
+    /// Path of the key, such as `services.web.image`. Empty if the diagnostic applies to the whole file.
     pub path: String,
-    /// What is wrong and what to do.
+    /// Description of the problem and how to fix it.
     pub message: String,
 }
 
-/// `compose.yaml:12:7: services.web.foo: unknown key …`
+/// Formats as `compose.yaml:12:7: services.web.foo: unknown key …`.
 impl Display for Diagnostic {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         if let Some(position) = &self.position {
@@ -46,7 +46,7 @@ impl Display for Diagnostic {
         if !self.path.is_empty() {
             write!(f, "{}: ", self.path)?;
         }
-        // One line, whatever the message quotes.
+        // Escape control characters to keep the message on one line.
         for ch in self.message.chars().take(MAX_MESSAGE_CHARS) {
             if ch.is_control() { write!(f, "{}", ch.escape_default())? } else { write!(f, "{ch}")? }
         }
@@ -57,8 +57,7 @@ impl Display for Diagnostic {
     }
 }
 
-/// Everything that is wrong with the sources, in the order of the files' lines; never empty.
-/// Shown as one line per problem.
+/// All errors found in the sources, sorted by position; never empty. Displayed as one line per error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct ComposeErrors(pub Vec<Diagnostic>);
 
@@ -78,19 +77,19 @@ impl From<Diagnostic> for ComposeErrors {
     }
 }
 
-/// Collects problems and warnings while a file is read.
+/// Collects errors and warnings while loading files.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub errors: Vec<Diagnostic>,
     pub warnings: Vec<String>,
-    /// The same warnings, of which there may be a hundred thousand.
+    /// Index for deduplicating `warnings`, which can have 100,000 entries.
     seen_warnings: HashSet<String>,
-    /// Variables that are not set, by the values that they were left out of.
+    /// Names of unset variables, keyed by the position of the value that references them.
     pub unset_variables: HashMap<Position, Vec<String>>,
 }
 
 impl Report {
-    /// Returns the value, or records its problem.
+    /// Returns the value on success; otherwise records the error and returns `None`.
     pub fn record<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
         result.map_err(|diagnostic| self.errors.push(diagnostic)).ok()
     }
@@ -106,16 +105,16 @@ impl Report {
         }
     }
 
-    /// Returns `value` and the warnings if there were no problems.
+    /// Returns `value` and the warnings, or fails if any errors were recorded.
     pub fn finish<T>(mut self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
         for diagnostic in &mut self.errors {
-            // What is wrong with a value is often that a part of it is missing.
+            // An unset variable is a common cause of an invalid value.
             let missing = diagnostic
                 .position
                 .as_ref()
                 .and_then(|position| self.unset_variables.get(position));
             for name in missing.into_iter().flatten() {
-                diagnostic.message.push_str(&format!(" (the variable {name} is not set)"));
+                diagnostic.message.push_str(&format!(" (variable {name} is not set)"));
             }
         }
         self.errors.sort_by_key(|diagnostic| {
@@ -124,7 +123,7 @@ impl Report {
                 .as_ref()
                 .map(|position| (position.file.clone(), position.line, position.column))
         });
-        // Each service that uses a network, secret or config reads it again.
+        // Networks, secrets and configs are parsed once per referencing service, which duplicates errors.
         self.errors.dedup();
         if self.errors.is_empty() {
             Ok((value, self.warnings))

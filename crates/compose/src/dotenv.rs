@@ -1,36 +1,37 @@
-//! Parses the `.env` file beside a compose file, as `docker compose` does: `KEY=value`, `export KEY=value`, quotes,
-//! comments, `$NAME` and `${NAME}` outside of single quotes, `$$` for a dollar sign. One thing differs: a name that is not
-//! set stays as written and is reported, where `docker compose` removes it, because it may be part of a password.
+//! Parser for the `.env` file next to a Compose file, compatible with `docker compose`: `KEY=value`, `export KEY=value`,
+//! quotes, comments, `$NAME` and `${NAME}` outside single quotes, and `$$` for a literal dollar sign. Unlike `docker
+//! compose`, a reference to an unset variable is preserved with a warning instead of being removed, because it may be
+//! part of a password.
 //!
-//! Pure; `files` reads the file.
+//! This module performs no I/O; `files` reads the file.
 
 use std::collections::BTreeMap;
 
 use crate::interpolate::{self, Interpolated};
 
-/// Most bytes of all values. Each line may double what the one before it has made.
+/// Maximum total size of all values, in bytes. Without a limit, every line could double the size of a value.
 const MAX_TOTAL_SIZE: usize = 16 << 20;
 
-/// A wrong line. It never shows a value: env files hold passwords.
+/// A syntax error. Never includes a value, because env files contain passwords.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct DotenvError {
-    /// From 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// Description of the error.
     pub message: String,
 }
 
-/// What the file says.
+/// A parsed `.env` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dotenv {
-    /// The lines in order; a key alone has no value.
+    /// Entries in file order. The value is `None` for a key without `=`.
     pub entries: Vec<(String, Option<String>)>,
-    /// Dollar signs that stayed although a variable may have been meant: the line, and an explanation.
+    /// Line numbers and warnings for unexpanded dollar signs that may be intended as variable references.
     pub warnings: Vec<(usize, String)>,
 }
 
-/// Parses the text. Variables are looked up in `env`, then in the lines before.
+/// Parses a `.env` file. Variables are resolved from `env` first, then from earlier lines.
 pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, DotenvError> {
     let mut variables = env.clone();
     let mut file = Dotenv::default();
@@ -53,7 +54,7 @@ pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, Doten
 struct Parser<'a> {
     text: &'a str,
     line: usize,
-    /// Bytes that values may have yet.
+    /// Remaining size budget for values, in bytes.
     remaining: usize,
     warnings: Vec<(usize, String)>,
 }
@@ -85,7 +86,7 @@ impl<'a> Parser<'a> {
         Ok(Some((key, Some(value))))
     }
 
-    /// The value with each variable that is set filled in.
+    /// Returns `text` with all defined variables expanded.
     fn expand(
         &mut self,
         text: &str,
@@ -106,7 +107,7 @@ impl<'a> Parser<'a> {
             out.push_str(&replacement);
             if out.len() > self.remaining {
                 let message =
-                    format!("with this one, the values are longer than {MAX_TOTAL_SIZE} bytes");
+                    format!("expanded values are longer than {MAX_TOTAL_SIZE} bytes in total");
                 return Err(error(start_line, message));
             }
             rest = &rest[length..];
@@ -116,7 +117,7 @@ impl<'a> Parser<'a> {
         Ok(out)
     }
 
-    /// The value of the variable at the beginning of `text`, and the length of its placeholder.
+    /// Expands the placeholder at the start of `text`. Returns the value and the placeholder length.
     fn placeholder(
         &mut self,
         text: &str,
@@ -136,14 +137,14 @@ impl<'a> Parser<'a> {
                 self.warnings.extend(result.missing.into_iter().map(|name| {
                     (
                         start_line,
-                        format!("the variable {name} is not set: ${{{name}}} stays as it is"),
+                        format!("variable {name} is not set: ${{{name}}} is left unexpanded"),
                     )
                 }));
                 Ok((raw.to_owned(), length))
             }
             Err(interpolate::InterpolateError::InvalidTemplate(_)) => Ok(("$".into(), 1)),
             Err(interpolate::InterpolateError::RequiredMissing { name, .. }) => {
-                Err(error(start_line, format!("the required variable {name} is not set")))
+                Err(error(start_line, format!("required variable {name} is not set")))
             }
             Err(err @ interpolate::InterpolateError::TooLong) => {
                 Err(error(start_line, err.to_string()))
@@ -151,7 +152,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The same for a dollar sign without braces. Messages do not show what follows it, which may be part of a password.
+    /// Expands a placeholder without braces. Warnings omit the name because it may be part of a password.
     fn unbraced(
         &mut self,
         text: &str,
@@ -167,8 +168,9 @@ impl<'a> Parser<'a> {
         if let Some(value) = variables.get(name) {
             return (value.clone(), end);
         }
-        let warning = "a dollar sign stays as it is, as no variable of the name after it is set: \
-                      put the value into single quotes if that is meant";
+        let warning = "dollar sign is treated literally because the variable it references is \
+         not set: \
+             use single quotes if this is intended";
         let warning = (start_line, warning.to_owned());
         if self.warnings.last() != Some(&warning) {
             self.warnings.push(warning);
@@ -201,11 +203,11 @@ impl<'a> Parser<'a> {
         if rest.is_empty() {
             Ok(text)
         } else {
-            Err(error(start_line, "text after the closing quote".into()))
+            Err(error(start_line, "unexpected characters after closing quote".into()))
         }
     }
 
-    /// Reads a quoted text, which may span several lines.
+    /// Reads a quoted string, which may span multiple lines.
     fn quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
         self.take(1);
         let mut escaped = false;
@@ -217,10 +219,10 @@ impl<'a> Parser<'a> {
             }
             escaped = quote == '"' && c == '\\' && !escaped;
         }
-        Err(error(start_line, format!("a {quote} is not closed")))
+        Err(error(start_line, format!("unterminated {quote} quote")))
     }
 
-    /// The rest of the line without its comment.
+    /// Reads the rest of the line, excluding any comment.
     fn rest_of_line(&mut self) -> &'a str {
         let end = self.text.find('\n').unwrap_or(self.text.len());
         let line = self.take(end);
@@ -239,7 +241,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// A value as it stands in the file, without its quotes.
+/// An unexpanded value with its surrounding quotes removed.
 enum RawValue<'a> {
     Literal(&'a str),
     Plain(&'a str),
@@ -253,7 +255,8 @@ enum Escapes {
     Disabled,
 }
 
-/// The character that a backslash and the text after it stand for, and their length.
+/// Decodes the escape sequence for the input following a backslash. Returns the decoded string and the sequence length,
+/// including the backslash.
 fn unescape(after: &str) -> (String, usize) {
     let Some(next) = after.chars().next() else { return ("\\".into(), 1) };
     let replacement = match next {
@@ -271,7 +274,10 @@ fn validate_key(key: &str, line: usize) -> Result<String, DotenvError> {
     if !key.is_empty() && key.chars().all(is_key_char) {
         Ok(key.to_owned())
     } else {
-        Err(error(line, "want KEY=value, with a key of letters, digits, _, - and .".into()))
+        Err(error(
+            line,
+            "expected KEY=value, where KEY contains only letters, digits, _, - and .".into(),
+        ))
     }
 }
 
@@ -337,7 +343,7 @@ mod tests {
     fn preserves_unset_placeholder_with_warning() {
         let file = parse("A=1\nB=x${NOPE}y\n", &env()).unwrap();
         assert_eq!(file.entries[1].1.as_deref(), Some("x${NOPE}y"));
-        let expected = "the variable NOPE is not set: ${NOPE} stays as it is";
+        let expected = "variable NOPE is not set: ${NOPE} is left unexpanded";
         assert_eq!(file.warnings, [(2, expected.to_owned())]);
     }
 
@@ -358,10 +364,10 @@ mod tests {
     #[test]
     fn errors_include_line_but_not_value() {
         for (text, expected) in [
-            ("A=1\nB C=s3cret", "line 2: want KEY=value"),
-            ("A=1\n\n=s3cret", "line 3: want KEY=value"),
-            ("A='s3cret", "line 1: a ' is not closed"),
-            ("A='x' s3cret", "line 1: text after the closing quote"),
+            ("A=1\nB C=s3cret", "line 2: expected KEY=value"),
+            ("A=1\n\n=s3cret", "line 3: expected KEY=value"),
+            ("A='s3cret", "line 1: unterminated ' quote"),
+            ("A='x' s3cret", "line 1: unexpected characters after closing quote"),
         ] {
             let message = parse(text, &env()).unwrap_err().to_string();
             assert!(message.starts_with(expected), "{text:?}: {message}");

@@ -1,30 +1,29 @@
-//! Env files as `docker stack deploy` and `service create --env-file` read them: what stands after
-//! the first `=` is the value, word for word, with its dollar signs, quotes, blanks and hashes.
+//! Env file parser compatible with `docker stack deploy` and `service create --env-file`. The value is the verbatim text
+//! after the first `=`, including dollar signs, quotes, whitespace and `#`.
 //!
-//! Pure; `files` reads them from disk. What is told of a line never holds its value: env files hold
-//! passwords.
+//! This module performs no I/O; `files` reads the files. Errors and warnings never include values, because env files
+//! contain passwords.
 
-/// A line that is no variable.
+/// An invalid line in an env file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct EnvFileError {
-    /// From 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// Description of the error.
     pub message: String,
 }
 
-/// What a file says.
+/// A parsed env file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnvFile {
-    /// In the order of the lines.
+    /// Variables in file order.
     pub variables: Vec<(String, String)>,
-    /// Lines that may mean something else than they do, as `line 3: …`.
+    /// Warnings about likely mistakes, formatted as `line 3: …`.
     pub warnings: Vec<String>,
 }
 
-/// Reads the text. A name alone has the value that `own`, the caller's environment, has for it, and
-/// is left out where that has none.
+/// Parses an env file. A name without a value is resolved with `lookup`, the caller's environment, and is skipped if unset.
 pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvFile, EnvFileError> {
     let mut file = EnvFile::default();
     let text = text.trim_start_matches('\u{feff}');
@@ -42,20 +41,20 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
         let is_quoted = value.as_deref().is_some_and(is_quoted);
         match value.or_else(|| lookup(name)) {
             Some(value) if value.contains('\0') => {
-                let message = format!("the value of {name} has a NUL character in it");
+                let message = format!("value of {name} contains a NUL character");
                 return Err(EnvFileError { line: number, message });
             }
             Some(value) => file.variables.push((name.to_owned(), value)),
-            // The line may be a piece of a key that spans several: it is not shown.
+            // Omit the name, because the line may be part of a multi-line private key.
             None => file.warnings.push(format!(
-                "line {number}: a name without a value, and the environment has none for it: it is \
-                 left out"
+                "line {number}: variable has no value and is not set in the environment: \
+                 skipping it"
             )),
         }
         if is_quoted {
             file.warnings.push(format!(
                 "line {number}: the quotes around {name} are part of its value: remove them if \
-                 they are not meant"
+                 this is not intended"
             ));
         }
     }
@@ -65,10 +64,10 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
 fn check_name(name: &str) -> Result<(), String> {
     let is_invalid = |c: char| c.is_whitespace() || c.is_control();
     match name.strip_prefix("export ") {
-        Some(_) => Err("remove \"export\": want NAME=VALUE".into()),
-        None if name.is_empty() => Err("a value without a name: want NAME=VALUE".into()),
+        Some(_) => Err("remove \"export\": expected NAME=VALUE".into()),
+        None if name.is_empty() => Err("missing variable name: expected NAME=VALUE".into()),
         None if name.contains(is_invalid) => {
-            Err("a name with a blank in it: want NAME=VALUE".into())
+            Err("variable name contains whitespace: expected NAME=VALUE".into())
         }
         None => Ok(()),
     }
@@ -121,17 +120,21 @@ mod tests {
         assert_eq!(file.variables, expected);
         assert_eq!(file.warnings.len(), 2, "{:?}", file.warnings);
         assert!(file.warnings[0].starts_with("line 1: the quotes around A"), "{:?}", file.warnings);
-        assert!(file.warnings[1].starts_with("line 3: a name without"), "{:?}", file.warnings);
+        assert!(
+            file.warnings[1].starts_with("line 3: variable has no value"),
+            "{:?}",
+            file.warnings
+        );
         assert!(!file.warnings.join("").contains("s3cret"));
     }
 
     #[test]
     fn errors_include_line_but_not_value() {
         for (text, expected) in [
-            ("A=1\nB C=s3cret", "line 2: a name with a blank"),
-            ("A=1\n\n=s3cret", "line 3: a value without a name"),
+            ("A=1\nB C=s3cret", "line 2: variable name contains whitespace"),
+            ("A=1\n\n=s3cret", "line 3: missing variable name"),
             ("export A=s3cret", "line 1: remove \"export\""),
-            ("A=s3cret\0", "line 1: the value of A has a NUL"),
+            ("A=s3cret\0", "line 1: value of A contains a NUL"),
         ] {
             let message = parse(text, |_| None).unwrap_err().to_string();
             assert!(message.starts_with(expected), "{text:?}: {message}");

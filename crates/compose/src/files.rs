@@ -1,5 +1,5 @@
-//! Reads files: the compose files, `.env`, and the files that a compose file names. It is the only module with I/O.
-//! Messages never contain a file's content.
+//! Reads Compose files, `.env`, and the files they reference. This is the only module that performs I/O. Error messages
+//! never include file contents.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,28 +12,28 @@ use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::dotenv;
 use crate::stack::Source;
 
-/// Largest compose or env file; the biggest real ones are a hundredth of it.
+/// Maximum size of a Compose or env file, in bytes; about 100 times the size of the largest real files.
 const MAX_TEXT_SIZE: usize = 4 << 20;
 
-/// Device number of `/dev/null` (1:3), which stands for an empty file.
+/// Device number of `/dev/null` (1:3), which is treated as an empty file.
 const NULL_DEVICE: u64 = 0x103;
 
-/// File systems of the kernel.
+/// Mount points of kernel pseudo-filesystems.
 const PSEUDO_FS_ROOTS: [&str; 2] = ["/proc", "/sys"];
 
-/// Where a file's relative paths and variables come from.
+/// Base directory and environment used to resolve relative paths and variables.
 #[derive(Debug)]
 pub struct LoadContext {
-    /// Folder of the first source, absolute.
+    /// Absolute path of the directory containing the first source.
     pub base: PathBuf,
-    /// The process's environment over `.env`.
+    /// Variables from `.env`, overridden by the process environment.
     pub env: BTreeMap<String, String>,
     /// Whether the sources are denied access to local files. All reads go through the methods of this type, which enforce it.
     is_isolated: bool,
 }
 
 impl LoadContext {
-    /// Creates a place without variables and without access to local files.
+    /// Creates a context without variables and without access to local files.
     pub fn isolated() -> Self {
         Self { base: "/".into(), env: BTreeMap::new(), is_isolated: true }
     }
@@ -57,7 +57,7 @@ impl LoadContext {
         self.check_access().and_then(|()| read_bytes(path, max))
     }
 
-    /// Finds the folder and reads its `.env`, if there is one.
+    /// Resolves the base directory and reads its `.env` file, if present.
     pub fn new(
         sources: &[Source],
         env: &BTreeMap<String, String>,
@@ -70,8 +70,9 @@ impl LoadContext {
         let env_path = dir.join(".env");
         let global_error =
             |message: String| Diagnostic { position: None, path: String::new(), message };
-        let base = std::path::absolute(Path::new(".").join(dir))
-            .map_err(|error| global_error(format!("cannot find {}: {error}", dir.display())))?;
+        let base = std::path::absolute(Path::new(".").join(dir)).map_err(|error| {
+            global_error(format!("failed to resolve {}: {error}", dir.display()))
+        })?;
         let mut variables = BTreeMap::new();
         match read_text(&base.join(".env")) {
             Ok(text) => {
@@ -90,14 +91,17 @@ impl LoadContext {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(global_error(format!("cannot read {}: {error}", env_path.display())));
+                return Err(global_error(format!(
+                    "failed to read {}: {error}",
+                    env_path.display()
+                )));
             }
         }
         variables.extend(env.iter().map(|(key, value)| (key.clone(), value.clone())));
         Ok(Self { base: clean_path(&base), env: variables, is_isolated: false })
     }
 
-    /// The absolute path for a path in a compose file; `~` is the user's home.
+    /// Resolves a path from a Compose file to an absolute path, expanding `~` to the user's home directory.
     pub fn resolve_path(&self, text: &str) -> PathBuf {
         let home = || self.env.get("HOME").map_or("/", String::as_str);
         let path = match text.strip_prefix('~') {
@@ -111,7 +115,7 @@ impl LoadContext {
     }
 }
 
-/// A source's name in messages, and its text.
+/// Returns the display name and contents of a source.
 pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Diagnostic> {
     match source {
         Source::Stdin(text) => Ok(("<stdin>".into(), text.clone())),
@@ -119,7 +123,7 @@ pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Diagnostic> {
             let text = read_text(path).map_err(|error| Diagnostic {
                 position: None,
                 path: String::new(),
-                message: format!("cannot read {}: {error}", path.display()),
+                message: format!("failed to read {}: {error}", path.display()),
             })?;
             Ok((path.display().to_string().into(), text))
         }
@@ -129,33 +133,33 @@ pub fn read_source(source: &Source) -> Result<(Arc<str>, String), Diagnostic> {
 /// Reads a text file.
 fn read_text(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path, MAX_TEXT_SIZE)?;
-    String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8 text"))
+    String::from_utf8(bytes).map_err(|_| io::Error::other("file is not valid UTF-8"))
 }
 
-/// Reads a regular file of at most `max` bytes. Others are refused, because reading a pipe or a device may never end.
+/// Reads a regular file of at most `max` bytes. Other file types are rejected because reading a pipe or device may never finish.
 fn read_bytes(path: &Path, max: usize) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(path)?;
     let kind = metadata.file_type();
     if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {
         return Ok(Vec::new());
     }
-    // Some files of the kernel look regular and never end.
+    // Some kernel pseudo-files appear to be regular files but never reach EOF.
     let is_pseudo_file = std::fs::canonicalize(path)
         .is_ok_and(|real| PSEUDO_FS_ROOTS.iter().any(|root| real.starts_with(root)));
     if !kind.is_file() || is_pseudo_file {
         let description = match kind {
-            _ if is_pseudo_file => "a view into the kernel",
-            _ if kind.is_dir() => "a folder",
+            _ if is_pseudo_file => "a kernel pseudo-file",
+            _ if kind.is_dir() => "a directory",
             _ if kind.is_fifo() => "a pipe",
             _ if kind.is_socket() => "a socket",
             _ => "a device",
         };
-        return Err(io::Error::other(format!("it is {description}, not a file")));
+        return Err(io::Error::other(format!("expected a regular file, found {description}")));
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(max as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > max {
-        Err(io::Error::other(format!("it is larger than {max} bytes")))
+        Err(io::Error::other(format!("file is larger than {max} bytes")))
     } else {
         Ok(bytes)
     }
@@ -165,7 +169,7 @@ fn line_position(file: &str, line: usize) -> Position {
     Position { file: file.into(), line, column: 1 }
 }
 
-/// Removes `.` and `..` by the text alone, because the path may be one of another node.
+/// Resolves `.` and `..` lexically, because the path may refer to another node's filesystem.
 fn clean_path(path: &Path) -> PathBuf {
     path.components().fold(PathBuf::new(), |mut cleaned, component| {
         match component {
@@ -189,12 +193,15 @@ mod tests {
         let pipe = dir.path().join("pipe");
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
         let error = |path: &Path| read_bytes(path, 10).unwrap_err().to_string();
-        assert_eq!(error(&pipe), "it is a pipe, not a file");
-        assert_eq!(error(Path::new("/dev/zero")), "it is a device, not a file");
-        assert_eq!(error(dir.path()), "it is a folder, not a file");
-        assert_eq!(error(Path::new("/proc/kmsg")), "it is a view into the kernel, not a file");
+        assert_eq!(error(&pipe), "expected a regular file, found a pipe");
+        assert_eq!(error(Path::new("/dev/zero")), "expected a regular file, found a device");
+        assert_eq!(error(dir.path()), "expected a regular file, found a directory");
+        assert_eq!(
+            error(Path::new("/proc/kmsg")),
+            "expected a regular file, found a kernel pseudo-file"
+        );
         assert_eq!(read_bytes(Path::new("/dev/null"), 10).unwrap(), b"");
         std::fs::write(dir.path().join("file"), "12345678901").unwrap();
-        assert_eq!(error(&dir.path().join("file")), "it is larger than 10 bytes");
+        assert_eq!(error(&dir.path().join("file")), "file is larger than 10 bytes");
     }
 }

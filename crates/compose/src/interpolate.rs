@@ -1,53 +1,52 @@
-//! Replaces variables in a text: `$VAR`, `${VAR}`, `${VAR:-default}` and so on, as `docker stack deploy` does, and with the
-//! nested defaults and `:+` of `docker compose`. Within a default only `${…}` is replaced, so `${AUTH:-me:$2y$05$x}` needs
-//! no doubled dollar signs. Pure: the environment is passed in.
+//! Variable interpolation: `$VAR`, `${VAR}`, `${VAR:-default}` and related forms as in `docker stack deploy`, plus the
+//! nested defaults and `:+` of `docker compose`. Only `${…}` is expanded inside a default, so `${AUTH:-me:$2y$05$x}`
+//! needs no escaping. The caller provides the environment.
 
 use std::collections::BTreeMap;
 
-/// Deepest nesting of defaults.
+/// Maximum nesting depth of defaults.
 const MAX_DEPTH: usize = 16;
-/// Most bytes of a text with its variables, as many as a file may have. Each variable may be long, and come often.
+/// Maximum size of an interpolated string in bytes, equal to the file size limit. A large variable can be referenced many times.
 const MAX_LENGTH: usize = 4 << 20;
-/// Characters of a wrong placeholder that its message shows.
+/// Maximum number of characters of an invalid placeholder to include in an error.
 const MAX_EXCERPT_CHARS: usize = 40;
 
-/// A text with its variables filled in.
+/// Result of interpolating a string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Interpolated {
-    /// The result.
+    /// The interpolated string.
     pub text: String,
-    /// Variables that are not set and have no default: they became empty.
+    /// Unset variables without a default, which were replaced with an empty string.
     pub missing: Vec<String>,
-    /// Placeholders without braces whose following text was taken as their default: `$TAG-x`.
+    /// Unbraced placeholders with a suffix that was parsed as a default, such as `$TAG-x`.
     pub unbraced_defaults: Vec<String>,
-    /// Texts within a default that stayed as written and would be replaced outside of one: `$$`, and `$NAME` of a variable
-    /// that is set.
+    /// Sequences left unexpanded only because they are inside a default: `$$`, and `$NAME` for a defined variable.
     pub unexpanded: Vec<String>,
 }
 
-/// Why a text cannot be filled in.
+/// An interpolation error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InterpolateError {
-    /// Not a placeholder.
+    /// The placeholder syntax is invalid.
     #[error("invalid interpolation format: \"{0}\"; you may need to escape any $ with another $")]
     InvalidTemplate(String),
-    /// `${VAR:?message}` and VAR is not set.
+    /// The variable in `${VAR:?message}` is not set.
     #[error("required variable {name} is missing a value: {message}")]
     RequiredMissing {
-        /// The variable.
+        /// Variable name.
         name: String,
-        /// What the file says about it.
+        /// Error message specified in the placeholder.
         message: String,
     },
-    /// Variables made it too long.
-    #[error("with its variables, it is longer than {MAX_LENGTH} bytes")]
+    /// The result exceeds the size limit.
+    #[error("interpolated value is longer than {MAX_LENGTH} bytes")]
     TooLong,
 }
 
-/// Fills in every variable of `template` from `env`.
+/// Substitutes the variables in `template` with values from `env`.
 ///
-/// An unbraced name takes the tail up to the next `}` as its default if it looks like one, as in
-/// `docker stack deploy`.
+/// As in `docker stack deploy`, if an unbraced name is followed by a default operator, the input up to the next `}` is
+/// parsed as its default.
 pub fn interpolate(
     template: &str,
     env: &BTreeMap<String, String>,
@@ -57,7 +56,7 @@ pub fn interpolate(
     Ok(interpolator.out)
 }
 
-/// Length of the `${…}` that `text` begins with.
+/// Returns the length of the `${…}` placeholder at the start of `text`.
 pub(crate) fn braced_length(text: &str) -> Option<usize> {
     let inside = text.strip_prefix("${")?;
     closing_brace(inside).ok()?.map(|end| end + 3)
@@ -98,7 +97,7 @@ impl Interpolator<'_> {
         Ok(text)
     }
 
-    /// Fills in a default, in which only placeholders with braces are replaced.
+    /// Expands a default value, in which only braced placeholders are substituted.
     fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
@@ -124,7 +123,7 @@ impl Interpolator<'_> {
         Ok(out)
     }
 
-    /// Length of the text after a dollar sign that stays as written with it.
+    /// Returns the length of the literal sequence following a dollar sign in a default.
     fn literal_length(&mut self, after: &str) -> usize {
         let name = &after[..name_length(after)];
         if after.starts_with('$') {
@@ -137,7 +136,7 @@ impl Interpolator<'_> {
         name.len()
     }
 
-    /// Length of a placeholder without braces.
+    /// Returns the length of an unbraced placeholder.
     fn unbraced_length(&mut self, after: &str) -> usize {
         let name = name_length(after);
         let tail = &after[name..];
@@ -150,7 +149,7 @@ impl Interpolator<'_> {
         end
     }
 
-    /// The value of `VAR`, `VAR:-default` and so on.
+    /// Evaluates a placeholder body such as `VAR` or `VAR:-default`.
     fn evaluate(
         &mut self,
         body: &str,
@@ -186,7 +185,7 @@ impl Interpolator<'_> {
     }
 }
 
-/// An error that shows the beginning of the placeholder, which may be long.
+/// Creates a syntax error, truncating the placeholder if it is long.
 fn invalid_template(placeholder: &str) -> InterpolateError {
     let line = placeholder.lines().next().unwrap_or_default();
     let mut excerpt: String = line.chars().take(MAX_EXCERPT_CHARS).collect();
@@ -196,7 +195,7 @@ fn invalid_template(placeholder: &str) -> InterpolateError {
     InterpolateError::InvalidTemplate(excerpt)
 }
 
-/// Length of the variable's name that `text` starts with.
+/// Returns the length of the variable name at the start of `text`.
 fn name_length(text: &str) -> usize {
     let is_name = |c: char| c == '_' || c.is_ascii_alphanumeric();
     if text.starts_with(|c: char| c.is_ascii_digit()) {
@@ -209,11 +208,11 @@ fn check_length(text: &str) -> Result<(), InterpolateError> {
     if text.len() > MAX_LENGTH { Err(InterpolateError::TooLong) } else { Ok(()) }
 }
 
-/// More placeholders within one another than are read.
+/// Error for placeholders nested deeper than `MAX_DEPTH`.
 struct TooDeep;
 
-/// Position of the `}` that closes a placeholder; nested placeholders are skipped. A text may have a million that are not closed:
-/// this must not go to its end for each of them.
+/// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth limit prevents
+/// quadratic scanning of input that contains many unclosed placeholders.
 fn closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
     let mut open = 0_usize;
     let mut bytes = text.bytes().enumerate().peekable();
@@ -243,7 +242,7 @@ mod tests {
         [("TAG", "v9"), ("EMPTY", "")].map(|(k, v)| (k.into(), v.into())).into()
     }
 
-    /// The first nine are cases of the format's conformance suite.
+    /// The first nine cases are from the Compose conformance suite.
     #[test]
     fn interpolates_all_placeholder_forms() {
         for (template, expected) in [

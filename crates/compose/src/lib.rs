@@ -1,13 +1,15 @@
-//! Compose files: from YAML in the Compose specification's format to the specs of a stack.
+//! Converts YAML files in the Compose specification format to the specs of a stack.
 //!
-//! The only crate that knows YAML. It reads the files that a compose file names (secrets, configs,
-//! env files) and decides the rest purely. It talks to no cluster: `swarmctl stack` creates what it
-//! returns. Every key of the specification is either supported or refused by name, file and line;
-//! the table is in `docs/compose.md`.
+//! This is the only crate that handles YAML. Apart from reading the files that a Compose file references (secrets,
+//! configs, env files), it performs no I/O and does not contact the cluster: `swarmctl stack` creates the returned
+//! objects. Every key in the specification is either supported or rejected with its name, file and line; see the table
+//! in `docs/compose.md`.
 //!
 //! ```text
-//! text ─yaml─▶ tree ─variables─▶ filled in ─check─▶ known keys ─shape─▶ long forms ─merge─▶ one tree ─convert─▶ Stack
-//!                                                                                              └─render─▶ YAML
+//! text ─yaml─▶ tree ─variables─▶ interpolated ─check─▶ valid keys ─normalize─▶ long syntax
+//!
+//! long syntax ─merge─▶ merged tree ─convert─▶ Stack
+//!                                  └─render─▶ YAML
 //! ```
 #![forbid(unsafe_code)]
 
@@ -47,10 +49,9 @@ use files::LoadContext;
 use node::{Node, Value};
 use normalize::Normalizer;
 
-/// Reads, merges and converts `sources` into the specs of the stack `stack`.
+/// Reads, merges and converts `sources` into the specs of the stack named `stack`.
 ///
-/// `env` is the process's environment; a `.env` file next to the first source is read too, and
-/// `env` wins over it.
+/// `env` is the process environment. It takes precedence over the `.env` file in the directory of the first source.
 pub fn load(
     sources: &[Source],
     env: &BTreeMap<String, String>,
@@ -78,31 +79,30 @@ fn load_with_context(
     let root = read_merged(sources, context, true, &mut report)?;
     let converted = convert::convert(&root, stack, context, &mut report);
     if converted.services.is_empty() && report.errors.is_empty() {
-        report.errors.push(global_error("there are no services in the compose file".into()));
+        report.errors.push(global_error("compose file does not define any services".into()));
     }
     let (stack, warnings) = report.finish(converted)?;
     Ok(Stack { warnings, ..stack })
 }
 
-/// What `stack config` shows.
+/// Output of `stack config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rendered {
-    /// The document.
+    /// The YAML document.
     pub text: String,
-    /// What the user should know, one line each.
+    /// Warnings for the user, one line each.
     pub warnings: Vec<String>,
 }
 
-/// A JSON value as a document in YAML.
+/// Serializes a JSON value as a YAML document.
 pub fn to_yaml(value: &serde_json::Value) -> String {
     render::render(&render::from_json(value))
 }
 
-/// Reads and merges `sources` and shows them as one canonical YAML document, for `stack config`.
+/// Reads and merges `sources` and renders them as one canonical YAML document, for `stack config`.
 ///
-/// Without `interpolate`, variables stay as they are written, and so do the short forms that hold
-/// them. Files that the document names are not read. What is shown can be deployed from anywhere:
-/// paths are absolute, and dollar signs that are left are doubled.
+/// If `interpolate` is false, variables and any short syntax containing them are left unchanged. Referenced files are
+/// not read. The output can be deployed from any directory: paths are absolute and remaining dollar signs are escaped.
 pub fn render(
     sources: &[Source],
     env: &BTreeMap<String, String>,
@@ -120,8 +120,8 @@ pub fn render(
     Ok(Rendered { text: render::render(&root), warnings })
 }
 
-/// One tree of all sources, in long forms. Files that cannot be read at all end it; other problems
-/// are noted.
+/// Parses, normalizes and merges all sources into one tree. Fails early if a file cannot be read; other errors are
+/// recorded in `report`.
 fn read_merged(
     sources: &[Source],
     context: &LoadContext,
@@ -146,7 +146,7 @@ fn read_merged(
         return Err(ComposeErrors(read_errors));
     }
     if !complete {
-        // Whatever uses the missing values would be reported too, though nothing else is wrong with it.
+        // Stop here to avoid follow-on errors from the values that failed to interpolate.
         std::mem::take(report).finish(())?;
     }
     let mut merged: Option<Node> = None;
@@ -157,7 +157,8 @@ fn read_merged(
             None => merged = Some(root),
         }
     }
-    let mut root = merged.ok_or_else(|| global_error("no compose file is given: use -c".into()))?;
+    let mut root =
+        merged.ok_or_else(|| global_error("no compose file specified: use -c".into()))?;
     merge::remove_resets(&mut root);
     Ok(root)
 }
@@ -168,7 +169,7 @@ fn parse_source(source: &Source) -> Result<Node, Diagnostic> {
     match root.value {
         Value::Map(_) => Ok(root),
         Value::Null => Ok(Node { value: Value::Map(Vec::new()), ..root }),
-        _ => Err(view::error_at(&root, "", format!("want a map, not {}", root.kind()))),
+        _ => Err(view::error_at(&root, "", format!("expected a map, not {}", root.kind()))),
     }
 }
 

@@ -1,11 +1,12 @@
-//! Merges a later file into an earlier one, both in their long forms.
+//! Merges an override file into a base file. Both must be normalized to long syntax.
 //!
-//! Scalars override, maps merge, lists append; some keys replace, some lists are matched by a key.
+//! By default, scalars are overridden, maps are merged and lists are appended. Some keys are replaced entirely, and some
+//! lists are merged by a unique key.
 
 use crate::node::{Entry, MergeMode, Node, Value};
 use crate::view::join_path;
 
-/// Keys whose value is replaced as a whole by a later file.
+/// Keys that an override file replaces instead of merging.
 const REPLACED_KEYS: [&str; 5] = [
     "services.*.command",
     "services.*.entrypoint",
@@ -14,15 +15,15 @@ const REPLACED_KEYS: [&str; 5] = [
     "services.*.ulimits.*",
 ];
 
-/// Maps in which a key without a value has an effect.
+/// Maps in which a null value is significant.
 const NULLABLE_MAPS: [&str; 1] = ["services.*.environment"];
 
-/// Merges `over` into `base`; values of `over` win.
+/// Merges `overlay` into `base`. Values in `overlay` take precedence.
 pub fn merge(base: &mut Node, overlay: Node) {
     merge_at(base, overlay, "");
 }
 
-/// Removes values with the tag `!reset` that no earlier file had.
+/// Removes `!reset` values that remain because no earlier file defined the key.
 pub fn remove_resets(node: &mut Node) {
     match &mut node.value {
         Value::Map(entries) => {
@@ -48,7 +49,7 @@ fn merge_at(base: &mut Node, overlay: Node, pattern: &str) {
         (Value::List(items), Value::List(incoming)) if !replaces => {
             merge_list(items, incoming, pattern)
         }
-        // A key without a value changes nothing.
+        // A null value leaves the base unchanged.
         (Value::Map(_) | Value::List(_), Value::Null) if !replaces => {}
         (value, incoming) => {
             *value = incoming;
@@ -71,7 +72,7 @@ fn merge_entry(entries: &mut Vec<Entry>, entry: Entry, parent: &str) {
     }
 }
 
-/// The path with `*` in place of names that the user chose.
+/// Returns the schema pattern for `key`, using `*` for user-defined names.
 fn child_pattern(parent: &str, key: &str) -> String {
     let wildcard = join_path(parent, "*");
     if crate::schema::find(&wildcard).is_some() { wildcard } else { join_path(parent, key) }
@@ -90,7 +91,7 @@ fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
     }
 }
 
-/// The key by which two items of a list are the same one.
+/// Returns the key that identifies a list item for merging, or `None` if the item is always appended.
 fn merge_key(node: &Node, pattern: &str) -> Option<String> {
     let text = |key: &str| node.get(key).and_then(Node::scalar).unwrap_or_default();
     let protocol = match text("protocol") {

@@ -1,20 +1,20 @@
-//! A YAML document as a tree. Every key and value knows its position in a file.
+//! YAML document tree with a source position for every key and value.
 
 use crate::diagnostic::Position;
 
-/// How a value is merged with that of an earlier file.
+/// Strategy for merging a value with the value from an earlier file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MergeMode {
-    /// By the rules of its key.
+    /// Apply the default merge rules for the key.
     #[default]
     Merge,
-    /// `!override`: it replaces the earlier one.
+    /// `!override`: replace the earlier value.
     Override,
-    /// `!reset`: the key is removed.
+    /// `!reset`: remove the key.
     Reset,
 }
 
-/// A value and its place.
+/// A value with its source position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     pub value: Value,
@@ -30,15 +30,15 @@ pub enum Value {
     Map(Vec<Entry>),
 }
 
-/// A value. Scalars are kept as text, whose meaning depends on their key.
+/// A scalar value. Stored as a string because its type depends on the key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scalar {
     pub text: String,
-    /// Quoted, in a block or tagged as a string: then `0440` is text and no number.
+    /// Whether the scalar is quoted, a block scalar or tagged as a string. If so, `0440` is a string, not a number.
     pub quoted: bool,
 }
 
-/// A key, its place and its value. A map's keys are distinct.
+/// A map entry with the source position of its key. Keys are unique within a map.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     pub key: String,
@@ -57,12 +57,12 @@ impl Node {
         Self { value, position: position.clone(), merge_mode: MergeMode::default() }
     }
 
-    /// A quoted scalar.
+    /// Creates a quoted scalar.
     pub fn text(text: impl Into<String>, position: &Position) -> Self {
         Self::new(Value::Scalar(Scalar { text: text.into(), quoted: true }), position)
     }
 
-    /// A plain scalar: a number or boolean.
+    /// Creates an unquoted scalar, such as a number or boolean.
     pub fn plain(text: impl ToString, position: &Position) -> Self {
         Self::new(Value::Scalar(Scalar { text: text.to_string(), quoted: false }), position)
     }
@@ -78,7 +78,7 @@ impl Node {
         }
     }
 
-    /// The value at `key`, if this is a map that has it.
+    /// Returns the value for `key`, or `None` if the key is missing or this node is not a map.
     pub fn get(&self, key: &str) -> Option<&Node> {
         match &self.value {
             Value::Map(entries) => entries.iter().find(|e| e.key == key).map(|e| &e.node),
@@ -86,12 +86,12 @@ impl Node {
         }
     }
 
-    /// Like `get`, for changes in place.
+    /// Mutable version of [`Self::get`].
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
         self.entries_mut().iter_mut().find(|e| e.key == key).map(|e| &mut e.node)
     }
 
-    /// A map's entries; none of anything else.
+    /// Returns the map entries, or an empty slice if this node is not a map.
     pub fn entries_mut(&mut self) -> &mut [Entry] {
         match &mut self.value {
             Value::Map(entries) => entries,
@@ -99,11 +99,11 @@ impl Node {
         }
     }
 
-    /// Name of the kind of value, for messages.
+    /// Describes the value type for error messages.
     pub fn kind(&self) -> &'static str {
         match &self.value {
-            Value::Null => "nothing",
-            Value::Scalar(_) => "a single value",
+            Value::Null => "null",
+            Value::Scalar(_) => "a scalar",
             Value::List(_) => "a list",
             Value::Map(_) => "a map",
         }

@@ -1,7 +1,7 @@
-//! Brings every short form into its long form, so that files can be merged and read in one shape:
-//! lists of `KEY=value` become maps, port and volume texts become maps, command lines become lists.
+//! Normalizes short syntax to long syntax so that merging and conversion handle a single form: `KEY=value` lists, port
+//! strings and volume strings become maps, and command strings become lists.
 //!
-//! Where variables were left in place, a short form that holds one stays as it is.
+//! If interpolation is disabled, short syntax that contains a variable is left unchanged.
 
 mod mount;
 mod port;
@@ -10,24 +10,24 @@ use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, MergeMode, Node, Value};
 use crate::view::{View, join_path};
 
-/// Turns a value into its long form.
+/// Converts a value to long syntax. Returns `None` to leave the value unchanged.
 type NormalizeFn = fn(&View<'_>, &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic>;
 
-/// The context of conversions to long forms.
+/// State shared by the normalization functions.
 pub struct Normalizer<'a> {
     pub report: &'a mut Report,
-    /// Whether variables were left in place.
+    /// Whether values still contain uninterpolated variables.
     pub keep_variables: bool,
 }
 
 impl Normalizer<'_> {
-    /// Whether a text still contains variables, so that it cannot be split yet.
+    /// Returns whether `text` contains uninterpolated variables and therefore cannot be parsed.
     fn has_variables(&self, text: &str) -> bool {
         self.keep_variables && text.contains('$')
     }
 }
 
-/// The keys of a service that have a short form.
+/// Service keys that support short syntax, with their normalization functions.
 const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["environment"], pairs_to_map),
     (&["labels"], pairs_to_map),
@@ -54,7 +54,7 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["configs"], references),
 ];
 
-/// Reshapes one file.
+/// Normalizes one file in place.
 pub fn normalize(root: &mut Node, normalizer: &mut Normalizer<'_>) {
     for (name, service, path) in section(root, "services") {
         for (keys, rule) in SERVICE_RULES {
@@ -91,7 +91,7 @@ fn apply(
             Ok(Some(value)) => node.value = value,
             Err(diagnostic) => {
                 normalizer.report.errors.push(diagnostic);
-                // The value is removed, so that it is reported only once.
+                // Clear the value to avoid reporting it again during conversion.
                 node.value = Value::Null;
             }
         }
@@ -107,14 +107,15 @@ fn pairs_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
     let Value::List(_) = view.node.value else { return Ok(None) };
     let mut entries: Vec<Entry> = Vec::new();
     for item in view.items()? {
-        let text = item.node.scalar().ok_or_else(|| item.type_error("a text such as KEY=value"))?;
+        let text =
+            item.node.scalar().ok_or_else(|| item.type_error("a string such as KEY=value"))?;
         let position = &item.node.position;
         let (key, value) = match text.split_once('=') {
             Some((key, value)) => (key, Node::text(value, position)),
             None => (text, Node::new(Value::Null, position)),
         };
         if key.is_empty() {
-            return Err(item.error(format!("\"{text}\": want KEY=value")));
+            return Err(item.error(format!("\"{text}\": expected KEY=value")));
         }
         entries.retain(|entry| entry.key != key);
         entries.push(Entry::new(key, value));
@@ -146,7 +147,7 @@ fn names_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
     for item in view.items()? {
         let name = item.str()?;
         if entries.iter().any(|entry| entry.key == name) {
-            return Err(item.error(format!("\"{name}\" stands here twice")));
+            return Err(item.error(format!("duplicate entry \"{name}\"")));
         }
         entries.push(Entry::new(name, Node::new(Value::Null, &item.node.position)));
     }
@@ -180,7 +181,7 @@ fn references(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, 
     Ok(Some(Value::List(items.iter().map(|item| wrap_in_map(item.node, "source")).collect())))
 }
 
-/// Makes a map with one key of a text; other values stay.
+/// Wraps a scalar in a map with the single key `key`. Other values are returned unchanged.
 fn wrap_in_map(node: &Node, key: &str) -> Node {
     match node.scalar() {
         Some(text) => {
@@ -191,7 +192,7 @@ fn wrap_in_map(node: &Node, key: &str) -> Node {
     }
 }
 
-/// A command line becomes its words, as a shell would split it.
+/// Splits a command string into arguments using shell rules.
 fn split_command(
     view: &View<'_>,
     normalizer: &mut Normalizer<'_>,
@@ -199,20 +200,20 @@ fn split_command(
     let Some(text) = view.node.scalar().filter(|text| !normalizer.has_variables(text)) else {
         return Ok(None);
     };
-    let args = shlex::split(text)
-        .ok_or_else(|| view.error(format!("\"{text}\": a quote is not closed")))?;
-    // Shows whether a hash began a comment: with another letter in its place there are more words.
+    let args =
+        shlex::split(text).ok_or_else(|| view.error(format!("\"{text}\": unterminated quote")))?;
+    // Detect comments: if a `#` started one, replacing it with another character yields more arguments.
     if shlex::split(&text.replace('#', "_"))
         .is_some_and(|uncommented| uncommented.len() > args.len())
     {
-        let message = "what follows a # is left out, as in a shell: put it in quotes";
+        let message = "text after # is treated as a shell comment and ignored: quote it to keep it";
         normalizer.report.warn(&view.node.position, &view.path, message);
     }
     let args = args.into_iter().map(|arg| Node::text(arg, &view.node.position)).collect();
     Ok(Some(Value::List(args)))
 }
 
-/// A health check given as text is run by the shell.
+/// Converts a health check string to a `CMD-SHELL` list.
 fn shell_test(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
     let position = &view.node.position;
     Ok(view.node.scalar().map(|text| {
@@ -234,7 +235,7 @@ fn normalize_external(object: &mut Node) {
     }
 }
 
-/// Makes a map of the entries that have a value.
+/// Builds a map from the entries that are not `None`.
 fn build_map(
     origin: &Node,
     entries: impl IntoIterator<Item = (&'static str, Option<Node>)>,
@@ -246,7 +247,7 @@ fn build_map(
     }
 }
 
-/// Replaces each text of a list by any number of nodes.
+/// Replaces each string item in a list with the nodes returned by `expand`.
 fn expand_strings(
     view: &View<'_>,
     normalizer: &mut Normalizer<'_>,

@@ -1,17 +1,16 @@
-//! Writes a tree as canonical YAML: keys in order, one style, text quoted where it could be read as
-//! something else.
+//! Renders a tree as canonical YAML: sorted keys, block style, and quotes around ambiguous strings.
 
 use serde_json::Value as Json;
 
 use crate::diagnostic::Position;
 use crate::node::{Entry, Node, Scalar, Value};
 
-/// Indentation of a service's keys.
+/// Indentation of service-level keys, in spaces.
 const SERVICE_INDENT: usize = 4;
-/// Longest key that needs no mark before it (YAML 1.2 §7.4.2).
+/// Maximum length of an implicit key. Longer keys require the `?` indicator (YAML 1.2 §7.4.2).
 const MAX_IMPLICIT_KEY_LENGTH: usize = 1024;
 
-/// The document's text.
+/// Renders `root` as a YAML document.
 pub fn render(root: &Node) -> String {
     let mut out = String::new();
     match is_leaf(root) {
@@ -21,7 +20,7 @@ pub fn render(root: &Node) -> String {
     out
 }
 
-/// The tree of a JSON value, which is in no file.
+/// Converts a JSON value to a tree with placeholder source positions.
 pub fn from_json(json: &Json) -> Node {
     let position = Position { file: "".into(), line: 0, column: 0 };
     match json {
@@ -39,11 +38,11 @@ pub fn from_json(json: &Json) -> Node {
     }
 }
 
-/// How a map's keys are written.
+/// Output order of map keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyOrder {
     Sorted,
-    /// As in the file, because the order has an effect.
+    /// File order, for maps in which order is significant.
     Original,
 }
 
@@ -55,7 +54,7 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                 entries.sort_by(|a, b| a.key.cmp(&b.key));
             }
             for (index, entry) in entries.into_iter().enumerate() {
-                // The first key of a list's item follows its dash.
+                // The first key of a list item is on the same line as the dash.
                 if index > 0 || !out.ends_with("- ") {
                     out.extend(std::iter::repeat_n(' ', indent));
                 }
@@ -66,7 +65,7 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                     out.push_str(&key);
                 }
                 out.push(':');
-                // The order of a service's networks has an effect: names are looked up in one after the other.
+                // The order of a service's networks determines DNS lookup priority.
                 let is_attachments = indent == SERVICE_INDENT && entry.key == "networks";
                 let order = if is_attachments { KeyOrder::Original } else { KeyOrder::Sorted };
                 write_value(&entry.node, indent + 2, order, out);
@@ -131,7 +130,7 @@ fn scalar(scalar: &Scalar) -> String {
     {
         return text.clone();
     }
-    // JSON strings are valid double-quoted strings of YAML, except for characters that YAML would fold.
+    // A JSON string is a valid double-quoted YAML string, except for characters that YAML would fold.
     let quoted = serde_json::Value::String(text.clone()).to_string();
     let escaped = |c: char| match c {
         '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
@@ -142,7 +141,7 @@ fn scalar(scalar: &Scalar) -> String {
     quoted.chars().map(escaped).collect()
 }
 
-/// Whether plain text reads back as itself.
+/// Returns whether `text` round-trips as an unquoted scalar.
 fn is_plain_safe(text: &str) -> bool {
     let is_plain_char = |c: char| c.is_ascii_alphanumeric() || "_-./:@+ =,{}$%*()".contains(c);
     let is_valid_start = |c: char| c.is_ascii_alphanumeric() || "_./$".contains(c);
@@ -154,13 +153,13 @@ fn is_plain_safe(text: &str) -> bool {
         && text != "..."
 }
 
-/// Whether programs that read YAML 1.1 take plain text for a boolean: written without quotes, it would be `true` to them.
+/// Returns whether a YAML 1.1 parser would read unquoted `text` as a boolean.
 fn is_yaml11_boolean(text: &str) -> bool {
     let lowercase = text.to_ascii_lowercase();
     ["yes", "no", "on", "off", "y", "n"].contains(&lowercase.as_str())
 }
 
-/// Whether plain text would be read as something other than text.
+/// Returns whether unquoted `text` could be parsed as a type other than string.
 fn resembles_non_string(text: &str) -> bool {
     let is_keyword = ["null", "true", "false"].contains(&text.to_ascii_lowercase().as_str());
     is_keyword || text.starts_with(|c: char| c.is_ascii_digit() || c == '.')

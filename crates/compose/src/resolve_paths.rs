@@ -1,5 +1,5 @@
-//! Makes a merged document independent of the place that it is deployed from: paths become absolute, and variables that
-//! only the `.env` file has are replaced by their values.
+//! Prepares a merged document for deployment from any directory: converts paths to absolute paths and inlines variables
+//! that may only be defined in `.env`.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use crate::files::LoadContext;
 use crate::node::{Node, Value};
 use crate::view::View;
 
-/// Lists of a service whose items contain a path on the user's machine, and the key of that path.
+/// Service lists with items that contain a client-side path, paired with the key of that path.
 const PATH_KEYS: [(&str, &str); 2] = [("env_file", "path"), ("volumes", "source")];
 
-/// Changes `root`, which is in its long forms. `interpolated` says that its dollar signs are plain characters.
+/// Resolves the paths in the normalized tree `root`. If `interpolated` is set, dollar signs are literal characters.
 pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
     let resolve_node = |node: &mut Node| make_absolute(node, context, interpolated);
     for section in ["secrets", "configs"] {
@@ -40,8 +40,8 @@ pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
     }
 }
 
-/// Warns of secrets and configs whose variable is set only in the `.env` file: their data is never printed, so a deployment
-/// from elsewhere would miss it. `env` is the process's environment.
+/// Warns about secrets and configs that read a variable defined only in `.env`. Their data is never rendered, so it
+/// would be missing when deploying from another directory. `env` is the process environment.
 pub fn warn_dotenv_only(
     root: &Node,
     context: &LoadContext,
@@ -53,8 +53,10 @@ pub fn warn_dotenv_only(
             let Some(variable) = object.get("environment") else { continue };
             let name = variable.str().unwrap_or_default();
             if context.env.contains_key(name) && !env.contains_key(name) {
-                let message =
-                    format!("{name} is only in .env: set it where you deploy what is shown");
+                let message = format!(
+                    "{name} is only defined in .env: set it in the environment when deploying \
+                     the rendered file"
+                );
                 report.warn(&variable.node.position, &variable.path, message);
             }
         }
@@ -68,7 +70,7 @@ fn items<'a>(service: &'a mut Node, key: &str) -> &'a mut [Node] {
     }
 }
 
-/// `seccomp=./profile.json` names a file too.
+/// Resolves the profile path in an option such as `seccomp=./profile.json`.
 fn resolve_seccomp_path(option: &mut Node, context: &LoadContext, interpolated: bool) {
     let Value::Scalar(scalar) = &mut option.value else { return };
     let Some((key, file)) = scalar.text.split_once(['=', ':']) else { return };
@@ -82,7 +84,7 @@ fn resolve_seccomp_path(option: &mut Node, context: &LoadContext, interpolated: 
 fn make_absolute(node: &mut Node, context: &LoadContext, interpolated: bool) {
     let Value::Scalar(scalar) = &mut node.value else { return };
     if interpolated {
-        // A path that is not UTF-8 is refused when the file is deployed.
+        // Non-UTF-8 paths are rejected at deploy time.
         if let Some(path) = context.resolve_path(&scalar.text).to_str() {
             path.clone_into(&mut scalar.text);
         }
@@ -94,7 +96,7 @@ fn make_absolute(node: &mut Node, context: &LoadContext, interpolated: bool) {
     }
 }
 
-/// Gives keys without a value the variable's value on this machine.
+/// Replaces null values in `environment` with values from the local environment.
 fn fill_environment(service: &mut Node, context: &LoadContext) {
     for entry in service.get_mut("environment").map(Node::entries_mut).unwrap_or_default() {
         if entry.node.is_null()

@@ -1,7 +1,7 @@
-//! All keys of the Compose specification, and whether they are supported.
+//! The keys of the Compose specification and their support status.
 //!
-//! The checker uses this list, `docs/compose.md` is generated from it, and a test compares the conversion with it: each
-//! supported key must change the specs. `*` stands for a name that the user chose, `[]` for the items of a list.
+//! This table drives key validation and generates `docs/compose.md`. A test verifies that every supported key affects
+//! the converted specs. In a path, `*` matches a user-defined name and `[]` matches list items.
 
 mod document;
 mod service;
@@ -11,27 +11,27 @@ use std::sync::LazyLock;
 
 pub use document::support_matrix;
 
-/// What becomes of a key.
+/// Support status of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// It does what the specification says.
+    /// Implemented as specified.
     Supported,
-    /// It has no effect on a cluster. A warning says so, unless the value equals the default.
+    /// Has no effect in a cluster. Produces a warning unless the value equals the default.
     Ignored,
-    /// It can only state the default, so there is no warning.
+    /// Can only express the default behavior, so it is accepted without a warning.
     Silent,
-    /// The file is refused.
+    /// Causes the file to be rejected.
     Unsupported,
 }
 
-/// One key.
+/// A key in the Compose schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key {
-    /// `services.*.ports.[].target`
+    /// Path pattern, such as `services.*.ports.[].target`.
     pub path: &'static str,
-    /// What becomes of it.
+    /// Support status.
     pub status: Status,
-    /// Why it is ignored or refused and what to do instead, or a remark.
+    /// Usage note, or the reason the key is ignored or unsupported and a suggested alternative.
     pub note: &'static str,
 }
 
@@ -55,23 +55,24 @@ const fn unsupported(path: &'static str, note: &'static str) -> Key {
     Key { path, status: Status::Unsupported, note }
 }
 
-const NOT_IMPLEMENTED: &str = "not built yet; remove the key";
+const NOT_IMPLEMENTED: &str = "not implemented yet; remove the key";
 
-/// The document's own keys, networks, volumes, secrets and configs.
+/// Top-level keys and the keys of networks, volumes, secrets and configs.
 const TOP_LEVEL: &[Key] = &[
-    silent("version", "every file is read by the current specification"),
-    ignored("name", "a stack is named on the command line"),
-    unsupported("include", "not built yet; pass each file with -c"),
+    silent("version", "all files are parsed according to the current specification"),
+    ignored("name", "the stack name is set on the command line"),
+    unsupported("include", "pass each file with -c instead"),
     unsupported("models", NOT_IMPLEMENTED),
     supported("services"),
     supported("services.*"),
     supported("networks"),
     supported("networks.*"),
     supported("networks.*.name"),
-    with_note("networks.*.driver", "overlay; `bridge` is taken for it, with a warning"),
+    with_note("networks.*.driver", "overlay; `bridge` is treated as overlay, with a warning"),
     with_note(
         "networks.*.driver_opts",
-        "`mtu`, and `encrypted`: `false` trusts the nodes' wire; others are ignored with a warning",
+        "`mtu` and `encrypted` (`false` disables encryption between nodes); other options are \
+         ignored with a warning",
     ),
     supported("networks.*.ipam"),
     with_note("networks.*.ipam.driver", "default only"),
@@ -81,7 +82,7 @@ const TOP_LEVEL: &[Key] = &[
     supported("networks.*.ipam.config.[].gateway"),
     supported("networks.*.ipam.config.[].aux_addresses"),
     ignored("networks.*.ipam.options", "the cluster's address allocator has no options"),
-    with_note("networks.*.external", "other keys beside it are ignored, but for name"),
+    with_note("networks.*.external", "all other keys except name are ignored"),
     supported("networks.*.internal"),
     supported("networks.*.attachable"),
     with_note("networks.*.enable_ipv4", "true only"),
@@ -89,15 +90,21 @@ const TOP_LEVEL: &[Key] = &[
     supported("networks.*.labels"),
     supported("volumes"),
     supported("volumes.*"),
-    with_note("volumes.*.name", "`data-{{.Task.Slot}}`: a volume for each task"),
+    with_note(
+        "volumes.*.name",
+        "use a template such as `data-{{.Task.Slot}}` for one volume per task",
+    ),
     with_note("volumes.*.driver", "local only"),
     with_note(
         "volumes.*.driver_opts",
-        "`type`, `o` and `device`: mounted by the node that has a task of it",
+        "`type`, `o` and `device`; mounted on each node that runs a task using the volume",
     ),
     supported("volumes.*.external"),
-    with_note("volumes.*.labels", "`swarm.sharing: onewriter`: one task at a time writes to it"),
-    unsupported("volumes.*.x-cluster-spec", "cluster volumes are not built yet"),
+    with_note(
+        "volumes.*.labels",
+        "`swarm.sharing: onewriter` allows only one writing task at a time",
+    ),
+    unsupported("volumes.*.x-cluster-spec", "cluster volumes are not implemented yet"),
     supported("secrets"),
     supported("secrets.*"),
     supported("secrets.*.name"),
@@ -107,15 +114,15 @@ const TOP_LEVEL: &[Key] = &[
     supported("secrets.*.labels"),
     unsupported(
         "secrets.*.driver",
-        "secret drivers are not built; use file, environment or external",
+        "secret drivers are not implemented; use file, environment or external",
     ),
     unsupported(
         "secrets.*.driver_opts",
-        "secret drivers are not built; use file, environment or external",
+        "secret drivers are not implemented; use file, environment or external",
     ),
     with_note(
         "secrets.*.template_driver",
-        "golang: `{{env \"NAME\"}}` and the like are filled in for each task",
+        "golang; placeholders such as `{{env \"NAME\"}}` are expanded for each task",
     ),
     supported("configs"),
     supported("configs.*"),
@@ -127,24 +134,24 @@ const TOP_LEVEL: &[Key] = &[
     supported("configs.*.labels"),
     with_note(
         "configs.*.template_driver",
-        "golang: `{{env \"NAME\"}}` and the like are filled in for each task",
+        "golang; placeholders such as `{{env \"NAME\"}}` are expanded for each task",
     ),
 ];
 
 static BY_PATH: LazyLock<BTreeMap<&'static str, &'static Key>> =
     LazyLock::new(|| keys().map(|key| (key.path, key)).collect());
 
-/// All of them, in the order of the documentation.
+/// Returns all keys in documentation order.
 pub fn keys() -> impl Iterator<Item = &'static Key> {
     TOP_LEVEL.iter().chain(service::KEYS).chain(service::DEPLOY)
 }
 
-/// The key at exactly this pattern.
+/// Looks up a key by its exact path pattern.
 pub(crate) fn find(pattern: &str) -> Option<&'static Key> {
     BY_PATH.get(pattern).copied()
 }
 
-/// Whether the table has keys below this pattern. If not, the user chooses them.
+/// Returns whether the schema defines keys below `pattern`. If not, any child keys are user-defined.
 pub(crate) fn has_children(pattern: &str) -> bool {
     if pattern.is_empty() {
         return true;

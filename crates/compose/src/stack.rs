@@ -1,7 +1,6 @@
-//! The result of reading compose files: the specs of one stack, to be created in the order networks, secrets, configs,
-//! services.
+//! The specs of a stack loaded from Compose files. Objects must be created in this order: networks, secrets, configs, services.
 //!
-//! References are names (`shop_back`), which the managers resolve to ids.
+//! Specs reference objects by name (`shop_back`); the managers resolve names to IDs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,120 +9,120 @@ use swarm_api::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
 
 use crate::diagnostic::{Diagnostic, Position};
 
-/// Label on everything that belongs to a stack; its value is the stack's name.
+/// Label set on every object in a stack. The value is the stack name.
 pub use swarm_api::stack::NAMESPACE_LABEL;
-/// Label on a service: the image as the file names it.
+/// Service label that records the image as specified in the Compose file.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// Where a compose file comes from.
+/// Source of a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A file; the first one's folder is what relative paths are relative to.
+    /// A file on disk. Relative paths are resolved against the directory of the first source.
     File(PathBuf),
-    /// Text that was read from standard input; relative to the working directory.
+    /// Contents read from standard input. Relative paths are resolved against the working directory.
     Stdin(String),
 }
 
 /// A stack, ready to be deployed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stack {
-    /// As given to `load`.
+    /// Stack name passed to `load`.
     pub name: String,
-    /// The networks that services use, by key.
+    /// Networks used by services, sorted by key.
     pub networks: Vec<StackNetwork>,
-    /// All of them, by key.
+    /// All secrets, sorted by key.
     pub secrets: Vec<StackSecret>,
-    /// All of them, by key.
+    /// All configs, sorted by key.
     pub configs: Vec<StackConfig>,
-    /// The services, each after those that it depends on, otherwise by key.
+    /// Services, sorted by dependency order and then by key.
     pub services: Vec<StackService>,
-    /// Position of each object, by its path in the file: `services.web`.
+    /// Source position of each object, keyed by a path such as `services.web`.
     pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
 }
 
 impl Stack {
-    /// A problem of the object at `path`, such as `services.web`, with its position if that is known.
+    /// Creates a diagnostic for the object at `path`, such as `services.web`, including its position if available.
     pub fn diagnostic(&self, path: String, message: String) -> Diagnostic {
         Diagnostic { position: self.positions.get(&path).cloned(), path, message }
     }
 }
 
-/// A network of the file.
+/// A network defined in a Compose file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StackNetwork {
-    /// Its key in the file.
+    /// Key in the `networks` section.
     pub key: String,
-    /// Its name in the cluster.
+    /// Network name in the cluster.
     pub name: String,
-    /// It must exist already; then `spec` says no more than its name.
+    /// Whether the network must already exist. If so, `spec` only contains the name.
     pub external: bool,
-    /// What is to be created.
+    /// Spec of the network to create.
     pub spec: NetworkSpec,
 }
 
-/// A secret of the file.
+/// A secret defined in a Compose file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StackSecret {
-    /// Its key in the file.
+    /// Key in the `secrets` section.
     pub key: String,
-    /// Its name in the cluster.
+    /// Secret name in the cluster.
     pub name: String,
-    /// It must exist already; then `spec` says no more than its name.
+    /// Whether the secret must already exist. If so, `spec` only contains the name.
     pub external: bool,
-    /// What is to be created, with its data (which `Debug` never shows).
+    /// Spec of the secret to create, including its data, which `Debug` redacts.
     pub spec: SecretSpec,
 }
 
-/// A config of the file.
+/// A config defined in a Compose file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StackConfig {
-    /// Its key in the file.
+    /// Key in the `configs` section.
     pub key: String,
-    /// Its name in the cluster.
+    /// Config name in the cluster.
     pub name: String,
-    /// It must exist already; then `spec` says no more than its name.
+    /// Whether the config must already exist. If so, `spec` only contains the name.
     pub external: bool,
-    /// What is to be created, with its data.
+    /// Spec of the config to create, including its data.
     pub spec: ConfigSpec,
 }
 
-/// A service of the file.
+/// A service defined in a Compose file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StackService {
-    /// Its key in the file.
+    /// Key in the `services` section.
     pub key: String,
-    /// What is to be created or updated; its name is `<stack>_<key>`.
+    /// Spec of the service to create or update, named `<stack>_<key>`.
     pub spec: ServiceSpec,
-    /// Of what its image is to be built, if the files for that are there.
+    /// Build configuration, if specified and the build files exist.
     pub build: Option<StackBuild>,
 }
 
-/// Of what an image is to be built, and how.
+/// Build configuration for a service image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StackBuild {
-    /// The folder, absolute.
+    /// Absolute path of the build context.
     pub context: PathBuf,
-    /// The Dockerfile, absolute.
+    /// Absolute path of the Dockerfile.
     pub dockerfile: PathBuf,
-    /// Its text, if that is in the compose file.
+    /// Dockerfile contents, if specified inline.
     pub dockerfile_inline: Option<String>,
-    /// The stage; empty for the last one.
+    /// Target stage. Empty selects the last stage.
     pub target: String,
     pub args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
-    /// Empty: that of the node that builds.
+    /// Target platforms. Defaults to the platform of the building node if empty.
     pub platforms: Vec<String>,
     pub network: String,
     /// Privileges granted to the Dockerfile, such as `network.host`.
     pub entitlements: Vec<String>,
-    /// Lines such as `name:address`.
+    /// Additional host mappings, such as `name:address`.
     pub extra_hosts: Vec<String>,
     pub cache_from: Vec<String>,
-    /// Further names of the image.
+    /// Additional image tags.
     pub tags: Vec<String>,
     pub no_cache: bool,
-    /// Looks for newer base images.
+    /// Whether to check for newer base images.
     pub pull: bool,
 }

@@ -1,4 +1,4 @@
-//! From files on disk to specs: what no single module can show.
+//! End-to-end tests of loading Compose files into specs.
 
 mod conversion;
 mod coverage;
@@ -15,7 +15,7 @@ use swarm_api::{ContainerSpec, ServiceSpec};
 
 use super::*;
 
-/// A folder of files that goes away with the test.
+/// A temporary directory of test files, removed on drop.
 pub struct TestDir(tempfile::TempDir);
 
 impl TestDir {
@@ -36,7 +36,7 @@ impl TestDir {
         load(&sources, &BTreeMap::new(), "shop")
     }
 
-    /// The problems, one a line, without the folder's own path.
+    /// Returns the load errors, one per line, with the directory prefix removed.
     pub fn errors(&self, names: &[&str]) -> String {
         let text = self.load(names).unwrap_err().to_string();
         text.replace(&format!("{}/", self.0.path().display()), "")
@@ -48,7 +48,7 @@ pub fn load_text(text: &str) -> Result<Stack, ComposeErrors> {
     load(&[Source::Stdin(text.to_owned())], &env, "shop")
 }
 
-/// The only service of a file whose service `web` has the image `i` and these lines.
+/// Returns the spec of a service `web` with image `i` and the additional YAML `lines`.
 pub fn service(lines: &str) -> ServiceSpec {
     first_spec(load_text(&with_lines(lines)).unwrap_or_else(|errors| panic!("{lines}\n{errors}")))
 }
@@ -57,7 +57,7 @@ pub fn container(lines: &str) -> ContainerSpec {
     service(lines).task.unwrap().container.unwrap()
 }
 
-/// The problems of such a file, one a line.
+/// Returns the errors, one per line, for a service with the additional YAML `lines`.
 pub fn errors(lines: &str) -> String {
     load_text(&with_lines(lines)).unwrap_err().to_string()
 }
@@ -66,7 +66,7 @@ fn first_spec(stack: Stack) -> ServiceSpec {
     stack.services.into_iter().next().unwrap().spec
 }
 
-/// The lines begin at line 4, column 5.
+/// Builds a Compose file in which `lines` starts at line 4, column 5.
 fn with_lines(lines: &str) -> String {
     let indented: String = lines.lines().map(|line| format!("    {line}\n")).collect();
     format!("services:\n  web:\n    image: i\n{indented}{TOP_LEVEL_SECTIONS}")

@@ -1,4 +1,4 @@
-//! Replaces the variables in a file's values. Keys, and values below `x-` keys, stay as written.
+//! Interpolates variables in the values of a file. Keys and values under top-level `x-` keys are left unchanged.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use crate::interpolate::{Interpolated, interpolate};
 use crate::node::{Node, Value};
 use crate::view::{error_at, join_path};
 
-/// Most bytes of all values that have variables. Each one may be long and come often.
+/// Maximum total size of interpolated values, in bytes. A large variable can be referenced many times.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
 
-/// Fills in every value below `node`. Returns whether that was possible: what was not is reported, and left empty.
+/// Interpolates every value under `node` and returns whether all succeeded. Failed values are reported and set to null.
 #[must_use]
 pub fn interpolate_tree(
     node: &mut Node,
@@ -24,7 +24,7 @@ pub fn interpolate_tree(
 struct TreeInterpolator<'a> {
     env: &'a BTreeMap<String, String>,
     report: &'a mut Report,
-    /// How many bytes there may be yet. None if there were more: then the rest is not looked at.
+    /// Remaining size budget in bytes. `None` once exceeded, after which remaining values are skipped.
     remaining: Option<usize>,
 }
 
@@ -73,13 +73,17 @@ impl TreeInterpolator<'_> {
 }
 
 fn size_limit_message() -> String {
-    format!("with their variables, the values up to here are longer than {MAX_TOTAL_SIZE} bytes")
+    format!("interpolated values are longer than {MAX_TOTAL_SIZE} bytes in total")
 }
 
-/// Warns of texts that may have been meant otherwise.
+/// Warns about placeholders that are likely mistakes.
 fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report: &mut Report) {
     for name in &result.missing {
-        report.warn(position, path, format!("the variable {name} is not set: it is left empty"));
+        report.warn(
+            position,
+            path,
+            format!("variable {name} is not set: defaulting to an empty string"),
+        );
         report.unset_variables.entry(position.clone()).or_default().push(name.clone());
     }
     for placeholder in &result.unbraced_defaults {
@@ -87,19 +91,23 @@ fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report:
         report.warn(
             position,
             path,
-            format!("\"{placeholder}\" is read as \"${{{braced}}}\": use braces"),
+            format!("\"{placeholder}\" is parsed as \"${{{braced}}}\": use braces"),
         );
     }
     for literal in &result.unexpanded {
         let hint = match literal.as_str() {
-            "$$" => "write $ for one dollar sign".to_owned(),
-            name => format!("write ${{{}}} for its value", name.trim_start_matches('$')),
+            "$$" => "use $ for a single dollar sign".to_owned(),
+            name => format!("use ${{{}}} to expand the variable", name.trim_start_matches('$')),
         };
-        report.warn(position, path, format!("\"{literal}\" in a default stays as it is: {hint}"));
+        report.warn(
+            position,
+            path,
+            format!("\"{literal}\" is not expanded inside a default value: {hint}"),
+        );
     }
 }
 
-/// Doubles every dollar sign, so that filling in gives the same values again.
+/// Doubles every dollar sign so that interpolating the result restores the original values.
 pub fn escape(node: &mut Node, path: &str) {
     match &mut node.value {
         Value::Null => {}
@@ -115,7 +123,7 @@ pub fn escape(node: &mut Node, path: &str) {
     }
 }
 
-/// Whether it is an `x-` key at the top, which nothing reads.
+/// Returns whether `key` is a top-level `x-` extension key, which is never converted.
 fn is_top_level_extension(path: &str, key: &str) -> bool {
     path.is_empty() && key.starts_with("x-")
 }

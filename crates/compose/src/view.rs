@@ -1,4 +1,4 @@
-//! Typed reading of a tree: each value with the path that its problems are reported under.
+//! Typed accessors for the YAML tree. Each value carries the key path used in its diagnostics.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,7 +11,7 @@ use swarm_api::{duration, size, time};
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};
 
-/// A value, known by its path.
+/// A node together with its key path.
 #[derive(Debug, Clone)]
 pub struct View<'a> {
     pub node: &'a Node,
@@ -23,7 +23,7 @@ impl<'a> View<'a> {
         Self { node, path: path.into() }
     }
 
-    /// The value at `key`; a key without a value counts as absent.
+    /// Returns the value for `key`. A null value is treated as absent.
     pub fn get(&self, key: &str) -> Option<Self> {
         self.node.get(key).filter(|node| !node.is_null()).map(|node| self.child(key, node))
     }
@@ -36,7 +36,7 @@ impl<'a> View<'a> {
         error_at(self.node, &self.path, message)
     }
 
-    /// The entries of a map; none if the value is empty.
+    /// Returns the entries of a map. Null is treated as an empty map.
     pub fn entries(&self) -> Result<Vec<(&'a Entry, Self)>, Diagnostic> {
         match &self.node.value {
             Value::Null => Ok(Vec::new()),
@@ -47,7 +47,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The items of a list; none if the value is empty.
+    /// Returns the items of a list. Null is treated as an empty list.
     pub fn items(&self) -> Result<Vec<Self>, Diagnostic> {
         match &self.node.value {
             Value::Null => Ok(Vec::new()),
@@ -70,7 +70,7 @@ impl<'a> View<'a> {
         self.items()?.iter().map(Self::text).collect()
     }
 
-    /// A map of strings; a key without a value has an empty one.
+    /// Parses a map of strings. Null values become empty strings.
     pub fn pairs(&self) -> Result<BTreeMap<String, String>, Diagnostic> {
         self.entries()?
             .into_iter()
@@ -92,16 +92,16 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Accepts only one boolean value, the one that holds anyway.
+    /// Fails unless the value is `expected`, the only supported setting.
     pub fn require_boolean(&self, expected: bool) -> Result<(), Diagnostic> {
         if self.boolean()? == expected {
             Ok(())
         } else {
-            Err(self.error(format!("can only be {expected}: remove the key")))
+            Err(self.error(format!("only {expected} is supported: remove the key")))
         }
     }
 
-    /// Any whole number that the type holds.
+    /// Parses an integer in the range of `T`.
     pub fn number<T: PrimInt + FromStr + Display>(&self) -> Result<T, Diagnostic> {
         self.number_in(T::min_value()..=T::max_value())
     }
@@ -114,11 +114,11 @@ impl<'a> View<'a> {
         let number = text.parse::<T>().ok().filter(|number| allowed.contains(number));
         number.ok_or_else(|| {
             let (min, max) = (allowed.start(), allowed.end());
-            self.error(format!("must be a whole number from {min} to {max}, not \"{text}\""))
+            self.error(format!("must be an integer from {min} to {max}, not \"{text}\""))
         })
     }
 
-    /// A value that is read by one of the parsers in `swarm_api`.
+    /// Parses the string value with `parse`, typically a parser from `swarm_api`.
     pub fn parse_with<T, E: Display>(
         &self,
         parse: impl FnOnce(&str) -> Result<T, E>,
@@ -130,12 +130,12 @@ impl<'a> View<'a> {
         self.parse_with(duration::parse).map(time::to_proto)
     }
 
-    /// An amount of bytes, such as `64m`.
+    /// Parses a size in bytes, such as `64m`.
     pub fn size(&self) -> Result<i64, Diagnostic> {
         self.parse_with(size::parse_ram)
     }
 
-    /// One of `choices`, each with its meaning.
+    /// Returns the value in `choices` that matches the string.
     pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, Diagnostic> {
         let text = self.str()?;
         let names = || choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
@@ -149,7 +149,7 @@ impl<'a> View<'a> {
 }
 
 impl Report {
-    /// Reads the value at `key`, if there is one.
+    /// Parses the value for `key`, if present, and records any error.
     pub fn field<'a, T>(
         &mut self,
         view: &View<'a>,
@@ -159,18 +159,18 @@ impl Report {
         view.get(key).and_then(|view| self.record(parse(&view)))
     }
 
-    /// The items at `key`, if it is a list.
+    /// Returns the list items for `key`. Records an error if the value is not a list.
     pub fn list<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<View<'a>> {
         self.field(view, key, View::items).unwrap_or_default()
     }
 
-    /// The entries at `key`, if it is a map.
+    /// Returns the map entries for `key`. Records an error if the value is not a map.
     pub fn map<'a>(&mut self, view: &View<'a>, key: &str) -> Vec<(&'a Entry, View<'a>)> {
         self.field(view, key, View::entries).unwrap_or_default()
     }
 }
 
-/// `services.web` and `image` make `services.web.image`.
+/// Joins a path and a key: `services.web` and `image` become `services.web.image`.
 pub fn join_path(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }

@@ -1,47 +1,47 @@
-//! The short form of a service's volume: `[source:]target[:options]`, as Docker reads it.
+//! Parser for Docker's short volume syntax: `[source:]target[:options]`.
 
 use swarm_api::mount::Type;
 
-/// What a short form says.
+/// A parsed short-syntax volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShortVolume {
-    /// A source that looks like a path is a bind mount's.
+    /// Mount type: a bind mount if the source is a path, otherwise a volume.
     pub kind: Type,
-    /// A path, a volume's key, or empty for an anonymous volume.
+    /// Host path or volume key. Empty for an anonymous volume.
     pub source: String,
     /// Path in the container.
     pub target: String,
-    /// `ro`
+    /// Whether the `ro` option is set.
     pub read_only: bool,
-    /// `nocopy`
+    /// Whether the `nocopy` option is set.
     pub nocopy: bool,
-    /// `rshared` and its kin.
+    /// Bind propagation mode, such as `rshared`.
     pub propagation: Option<String>,
-    /// Unknown options. Docker ignores them; a compose file with them is refused.
+    /// Unrecognized options. Docker ignores these, but they are rejected in Compose files.
     pub unknown: Vec<String>,
 }
 
-/// Why a text is no volume.
+/// Error parsing a short-syntax volume.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    /// An empty text.
+    /// The input is empty.
     #[error("invalid empty volume spec")]
     Empty,
-    /// `:/data`
+    /// A section is empty, as in `:/data`.
     #[error("invalid spec: {0}: empty section between colons")]
     EmptySection(String),
-    /// More than three parts.
+    /// The input has more than three sections.
     #[error("invalid spec: {0}: too many colons")]
     TooManyColons(String),
 }
 
-/// Reads a short form.
+/// Parses a volume in short syntax.
 pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
     if text.is_empty() {
         return Err(VolumeError::Empty);
     }
     let parts = split(text);
-    // Docker takes a text of up to two characters as a path, even with a colon.
+    // Docker treats input of at most two characters as a path, even if it contains a colon.
     let parts = if text.len() <= 2 { vec![text] } else { parts };
     if parts.iter().any(|part| part.is_empty()) {
         return Err(VolumeError::EmptySection(text.to_owned()));
@@ -79,7 +79,7 @@ impl ShortVolume {
     }
 }
 
-/// Splits at colons, except the one after a drive's letter.
+/// Splits at colons, except for a colon after a drive letter.
 fn split(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
@@ -98,7 +98,7 @@ fn is_drive_letter(text: &str) -> bool {
     chars.next().is_some_and(char::is_alphabetic) && chars.next().is_none()
 }
 
-/// Whether a source is a path on the node (or on a Windows machine, which the converter refuses).
+/// Returns whether `source` is a host path. Windows paths are recognized here and rejected during conversion.
 fn is_path(source: &str) -> bool {
     let drive = source.split_once(':').is_some_and(|(drive, _)| is_drive_letter(drive));
     source.starts_with(['.', '/', '~']) || drive
@@ -120,8 +120,7 @@ mod tests {
         }
     }
 
-    /// `~/x:/x`, `/s:/t:slave`, `vol:/t:bogus` and `:/t` are cases of the format's conformance
-    /// suite.
+    /// `~/x:/x`, `/s:/t:slave`, `vol:/t:bogus` and `:/t` are from the Compose conformance suite.
     #[test]
     fn parses_all_short_forms() {
         let base = volume(Type::Volume, "vol", "/t");

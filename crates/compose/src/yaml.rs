@@ -1,5 +1,5 @@
-//! Parses YAML into a tree. Anchors and aliases are expanded and merge keys (`<<`) applied; duplicate keys, a second
-//! document that is not empty and tags of programs are refused. It knows nothing of Compose.
+//! Parses YAML into a tree, independently of the Compose schema. Expands aliases and applies merge keys (`<<`). Rejects
+//! duplicate keys, multiple non-empty documents and application-specific tags.
 
 mod indentation;
 
@@ -11,20 +11,19 @@ use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
 use crate::diagnostic::{Diagnostic, Position};
 use crate::node::{Entry, MergeMode, Node, Scalar, Value};
 
-/// Deeper nesting is a mistake or an attack: the deepest key of the specification is ten levels
-/// down.
+/// Maximum nesting depth. The deepest key in the Compose specification is at level 10.
 const MAX_DEPTH: usize = 64;
-/// Most values that may be written in a file: a thousand services of a hundred values each.
+/// Maximum number of values per file, enough for 1,000 services with 100 values each.
 const MAX_VALUES: usize = 100_000;
-/// Most memory that a document may take once its aliases are expanded.
+/// Maximum estimated memory use of a document after alias expansion, in bytes.
 const MAX_WEIGHT: usize = 32 << 20;
-/// Memory of a value besides its text.
+/// Estimated memory overhead per node in bytes, excluding its text.
 const NODE_WEIGHT: usize = 128;
 
-/// Parses one document; an empty one is an empty map.
+/// Parses a single document. Empty input yields an empty map.
 pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
-    // A byte order mark is no part of the document.
+    // Strip the byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
@@ -32,7 +31,7 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
             let position = builder.position_at(mark.line(), mark.col());
             let message = match indentation::find_invalid_indent(text, position.line) {
                 Some(column) => format!(
-                    "wrong indentation: nothing that it can belong to begins in column {column}"
+                    "invalid indentation: column {column} does not match any enclosing block"
                 ),
                 None => format!("invalid YAML: {}", error.info()),
             };
@@ -44,17 +43,17 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<Node, Diagnostic> {
     Ok(builder.root.unwrap_or_else(|| Node::new(Value::Map(Vec::new()), &start)))
 }
 
-/// A finished value, with the size and depth that are limited.
+/// A fully parsed node, with its size and depth for limit checks.
 #[derive(Clone)]
 struct ParsedNode {
     node: Node,
     weight: usize,
     depth: usize,
-    // Whether it is an unquoted `<<`, which is a merge key.
+    // Whether the node is an unquoted `<<` merge key.
     merge_key: bool,
 }
 
-/// A list or map whose end has not come yet.
+/// A list or map that is still being parsed.
 struct OpenCollection {
     node: Node,
     weight: usize,
@@ -87,7 +86,7 @@ impl Builder {
         if self.values > MAX_VALUES {
             return Err(syntax_error(
                 &position,
-                format!("more than {MAX_VALUES} values in one file"),
+                format!("too many values: more than {MAX_VALUES} values in one file"),
             ));
         }
         match event {
@@ -103,7 +102,7 @@ impl Builder {
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(),
             Event::Alias { anchor_id: anchor, .. } => {
-                let message = "an alias stands within its own anchor";
+                let message = "recursive alias: an alias cannot appear inside its own anchor";
                 let parsed = self
                     .anchors
                     .get(&anchor)
@@ -111,7 +110,7 @@ impl Builder {
                     .ok_or_else(|| syntax_error(&position, message))?;
                 self.finish_node(parsed, 0)
             }
-            // Other events have no content.
+            // The remaining events carry no content.
             _ => Ok(()),
         }
     }
@@ -142,7 +141,7 @@ impl Builder {
     }
 
     fn end(&mut self) -> Result<(), Diagnostic> {
-        // The parser pairs each end with its start.
+        // The parser emits balanced start and end events.
         let Some(mut open) = self.open.pop() else { return Ok(()) };
         if let Value::Map(entries) = &mut open.node.value {
             for merged in open.merged {
@@ -150,18 +149,18 @@ impl Builder {
             }
         }
         let OpenCollection { node, weight, depth, anchor, .. } = open;
-        // Its parts were counted when they were read.
+        // The children were already counted; avoid counting them twice.
         self.weight -= weight - NODE_WEIGHT;
         self.finish_node(ParsedNode { node, weight, depth, merge_key: false }, anchor)
     }
 
-    /// Puts a value where it belongs: under its anchor, into the open collection, or at the root.
+    /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or sets it as the root.
     fn finish_node(&mut self, parsed: ParsedNode, anchor: usize) -> Result<(), Diagnostic> {
         let position = parsed.node.position.clone();
-        // An anchor keeps a copy of the value.
+        // An anchor stores a second copy of the value.
         self.weight += if anchor > 0 { 2 * parsed.weight } else { parsed.weight };
         if self.weight > MAX_WEIGHT || self.open.len() + parsed.depth > MAX_DEPTH {
-            return Err(syntax_error(&position, "aliases expand to too large a document"));
+            return Err(syntax_error(&position, "document is too large after expanding aliases"));
         }
         if anchor > 0 {
             self.anchors.insert(anchor, parsed.clone());
@@ -183,13 +182,15 @@ impl Builder {
         Ok(())
     }
 
-    /// Takes the file's only document. Empty ones beside it are what generated files have before their first and after their
-    /// last separator.
+    /// Sets the root document. Additional empty documents are allowed because generated files often have leading or
+    /// trailing separators.
     fn set_root(&mut self, node: Node) -> Result<(), Diagnostic> {
         match &self.root {
             Some(_) if node.is_null() => Ok(()),
             Some(root) if !root.is_null() => {
-                let message = "a second document: want one per file, pass each with -c";
+                let message = "multiple YAML documents are not supported: use one file per \
+                 document and \
+                     pass each with -c";
                 Err(syntax_error(&node.position, message))
             }
             _ => {
@@ -205,14 +206,11 @@ impl OpenCollection {
         let Some(name) = key.scalar() else {
             return Err(syntax_error(
                 &key.position,
-                format!("a key must be text, not {}", key.kind()),
+                format!("map key must be a string, not {}", key.kind()),
             ));
         };
         if !self.seen.insert(name.to_owned()) {
-            return Err(syntax_error(
-                &key.position,
-                format!("the key \"{name}\" stands here twice"),
-            ));
+            return Err(syntax_error(&key.position, format!("duplicate key \"{name}\"")));
         }
         if let Value::Map(entries) = &mut self.node.value {
             entries.push(Entry { key: name.to_owned(), position: key.position.clone(), node });
@@ -221,9 +219,10 @@ impl OpenCollection {
     }
 }
 
-/// The maps of `<<: *a` or `<<: [*a, *b]`; earlier ones win.
+/// Returns the maps referenced by `<<: *a` or `<<: [*a, *b]`. Earlier maps take precedence.
 fn merge_sources(node: Node) -> Result<Vec<Node>, Diagnostic> {
-    let invalid = |node: &Node| syntax_error(&node.position, "<< wants a map or a list of maps");
+    let invalid =
+        |node: &Node| syntax_error(&node.position, "value of << must be a map or a list of maps");
     match node.value {
         Value::Map(_) => Ok(vec![node]),
         Value::List(items) => match items.iter().find(|n| !matches!(n.value, Value::Map(_))) {
@@ -260,7 +259,7 @@ fn parse_scalar(
     })
 }
 
-/// How a tagged value is merged, and whether it is text whatever it looks like.
+/// Returns the merge mode for a tag and whether the tag forces the string type.
 fn parse_tag(tag: Option<&Tag>, position: &Position) -> Result<(MergeMode, bool), Diagnostic> {
     let Some(tag) = tag else { return Ok((MergeMode::Merge, false)) };
     if let Some(core) = tag.core_suffix() {
@@ -272,7 +271,7 @@ fn parse_tag(tag: Option<&Tag>, position: &Position) -> Result<(MergeMode, bool)
         "merge" => Ok((MergeMode::Merge, false)),
         _ => Err(syntax_error(
             position,
-            format!("unknown tag {}: want !reset or !override", tag.original()),
+            format!("unknown tag {}: expected !reset or !override", tag.original()),
         )),
     }
 }

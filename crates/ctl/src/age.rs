@@ -1,4 +1,4 @@
-//! Formats and parses times: `5 minutes ago`, and RFC 3339.
+//! Formatting and parsing of relative (`5 minutes ago`) and RFC 3339 times.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use prost_types::Timestamp;
 use swarm_docker_types::time::human_duration;
 
-/// `5 minutes ago` as seen at `now`; empty for a time that is not set.
+/// Formats `time` relative to `now`, such as `5 minutes ago`. Returns an empty string for `None`.
 pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
     let Some(time) = time else { return String::new() };
     let elapsed = swarm_api::time::unix_nanos(now).saturating_sub(swarm_api::time::to_nanos(time));
@@ -14,7 +14,7 @@ pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
     format!("{} ago", human_duration(elapsed))
 }
 
-/// A point in time given as RFC 3339, as seconds since the epoch or as a duration before `now`.
+/// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
     if let Ok(before) = swarm_api::duration::parse(text) {
         let then = now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH);
@@ -24,12 +24,16 @@ pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
         return Ok(Timestamp { seconds, nanos: 0 });
     }
     let at: jiff::Timestamp = text.parse().ok().with_context(|| {
-        format!("invalid time \"{text}\": use RFC 3339 (2026-01-02T15:04:05Z) or an age (10m)")
+        format!(
+            "invalid time \"{text}\": expected an RFC 3339 timestamp (2026-01-02T15:04:05Z) or \
+             a duration (10m)"
+        )
     })?;
     Ok(Timestamp { seconds: at.as_second(), nanos: at.subsec_nanosecond() })
 }
 
-/// The same as Docker's API takes it: seconds since 1970, with nine digits behind the point. Empty if no time is given.
+/// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine decimals. Returns an
+/// empty string for `None`.
 pub fn parse_for_engine(text: Option<&str>, now: SystemTime) -> Result<String> {
     let Some(text) = text else { return Ok(String::new()) };
     let time = parse_since(text, now)?;

@@ -1,4 +1,4 @@
-//! Commands on clients: the people and programs that use the cluster from other machines.
+//! `swarmctl client`: manages credentials for remote access to the cluster.
 
 mod create;
 mod ls;
@@ -10,21 +10,21 @@ use swarm_api::ClientRole;
 
 use crate::client::Client;
 
-/// Commands on clients.
+/// Subcommands of `client`.
 #[derive(Subcommand, Debug)]
 pub enum ApiClientCommand {
-    /// Make a file by which somebody may use the cluster from another machine
+    /// Create a client certificate for remote access to the cluster
     Create(create::CreateFlags),
-    /// List clients
+    /// List API clients
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Refuse clients from now on, also on connections that are open
+    /// Revoke one or more API clients, including their open connections
     #[command(aliases = ["remove", "revoke"])]
     Rm(rm::RmFlags),
 }
 
 impl ApiClientCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
@@ -34,14 +34,14 @@ impl ApiClientCommand {
     }
 }
 
-/// What a client may do.
+/// Access role of an API client.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 pub enum Role {
-    /// Everything, on every node
+    /// Full access to all nodes
     Admin,
-    /// Deploy, scale, and work in containers of services; see --stack
+    /// Deploy and scale services and access their containers (see --stack)
     Operator,
-    /// Look at what there is
+    /// Read-only access
     Viewer,
 }
 

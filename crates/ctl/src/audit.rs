@@ -15,31 +15,31 @@ use crate::listing::{Column, Listing, TableFlags};
 use crate::output;
 
 const COLUMNS: &[Column] = &[
-    ("WHEN", "_At"),
+    ("TIME", "_At"),
     ("USER", "User"),
     ("FROM", "From"),
     ("ACTION", "Action"),
     ("OBJECT", "Object"),
     ("NODE", "Node"),
     ("OUTCOME", "Outcome"),
-    ("TIMES", "Times"),
+    ("COUNT", "Times"),
 ];
-/// The managers write down what was done about once a second.
+/// Poll interval for `--follow`. The managers persist audit events about once per second.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Flags of `audit`.
+/// Options for `audit`.
 #[derive(Args, Debug)]
 pub struct AuditFlags {
-    /// Only what was done since a time (2026-01-02T15:04:05Z) or age (10m)
+    /// Show events since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only what this client did, or root@NODE
+    /// Filter by user (a client name or root@NODE)
     #[arg(long, value_name = "USER", default_value = "")]
     user: String,
-    /// Only what was done to objects with this in their names
+    /// Filter by object name (substring match)
     #[arg(long, value_name = "OBJECT", default_value = "")]
     object: String,
-    /// Go on with what is done from now on, as lines of JSON
+    /// Stream new events as JSON lines
     #[arg(short, long, conflicts_with = "output")]
     follow: bool,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub struct AuditFlags {
 }
 
 impl AuditFlags {
-    /// Shows who did what, the oldest first.
+    /// Prints audit events, oldest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
@@ -67,7 +67,7 @@ impl AuditFlags {
             Listing { columns: COLUMNS, rows, key: "Object" }.print(&list)?;
             if response.dropped > 0 {
                 output::diagnostic(format_args!(
-                    "{} more were too many to write down",
+                    "{} events were dropped because the audit log was overloaded",
                     response.dropped
                 ));
             }

@@ -1,4 +1,4 @@
-//! The whole command line: all commands, and which of them need a daemon.
+//! Top-level command definitions and dispatch.
 
 use std::ffi::OsString;
 
@@ -33,7 +33,7 @@ use crate::ui::UiFlags;
 use crate::version::VersionFlags;
 use crate::volume::VolumeCommand;
 
-/// Clusters of containers: hosts, services and stacks
+/// Manage clusters of nodes, services and containers
 #[derive(Parser, Debug)]
 #[command(name = "swarmctl", version, disable_help_subcommand = true)]
 pub struct Cli {
@@ -47,90 +47,90 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Cluster(ClusterCommand),
-    /// All commands on the cluster: those above, snapshots and recovery
+    /// Manage the cluster, including snapshots and recovery
     #[command(subcommand, name = "cluster", alias = "swarm")]
     ClusterGroup(ClusterGroupCommand),
-    /// The former name of 'cluster set-managers'
+    /// Deprecated alias for 'cluster set-managers'
     #[command(hide = true)]
     Reach(SetManagersFlags),
-    /// Nodes of the cluster
+    /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Services
+    /// Manage services
     #[command(subcommand)]
     Service(Box<ServiceCommand>),
     #[command(flatten)]
     Container(ContainerCommand),
-    /// All commands on containers: those above, inspect, update and prune
+    /// Manage containers
     #[command(subcommand, name = "container")]
     ContainerGroup(ContainerGroupCommand),
-    /// Show anything in full, by its name or id
+    /// Display detailed information on objects by name or ID
     Inspect(InspectFlags),
-    /// Stacks: the services of a compose file
+    /// Manage stacks
     #[command(subcommand)]
     Stack(StackCommand),
-    /// Networks between containers
+    /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// Secrets
+    /// Manage secrets
     #[command(subcommand)]
     Secret(SecretCommand),
-    /// Configs
+    /// Manage configs
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// People and programs that use the cluster from other machines
+    /// Manage API clients for remote access
     #[command(subcommand)]
     Client(ApiClientCommand),
-    /// Show who changed what, from where, and with what outcome
+    /// Show the audit log
     Audit(AuditFlags),
-    /// Show what happens on a node and, if it is a manager, in the cluster
+    /// Stream real-time events from a node and, on a manager, from the cluster
     Events(EventsFlags),
-    /// Show the cluster in your browser, live
+    /// Open the web UI in a browser
     Ui(UiFlags),
-    /// Clusters that you use from this machine
+    /// Manage contexts
     #[command(subcommand)]
     Context(ContextCommand),
     #[command(flatten)]
     ImageShortcut(ImageShortcut),
-    /// All commands on images: also tag, rm, prune, inspect, history, save, load and import
+    /// Manage images
     #[command(subcommand)]
     Image(ImageCommand),
-    /// Names of images for several platforms
+    /// Manage multi-platform manifest lists
     #[command(subcommand)]
     Manifest(ManifestCommand),
-    /// The cluster's own registry of images
+    /// Manage the built-in image registry
     #[command(subcommand)]
     Registry(RegistryCommand),
-    /// Volumes of this node
+    /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Disk space of a node
+    /// Manage disk usage on a node
     #[command(subcommand)]
     System(SystemCommand),
     /// Log in to a registry
     Login(LoginFlags),
     /// Log out from a registry
     Logout(LogoutFlags),
-    /// Many hosts on this machine, to try things
+    /// Manage a local multi-node test cluster
     #[command(subcommand)]
     Lab(LabCommand),
-    /// Version of swarmctl and of the daemon
+    /// Show the client and daemon version information
     Version(VersionFlags),
-    /// Write what a shell needs to complete commands
+    /// Generate a shell completion script
     Completion(CompletionFlags),
-    /// Write the manual pages into a folder
+    /// Generate man pages in a directory
     #[command(hide = true)]
     Manual(ManualFlags),
 }
 
 impl Cli {
-    /// Reads a command line, the program's name first.
+    /// Parses command-line arguments, starting with the binary name.
     pub fn parse_args(
         args: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
         match Self::try_parse_from(&args) {
-            // The command may contain a switch with a value.
+            // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
                 let matches = with_bool_values(Self::command()).try_get_matches_from(args);
                 matches.and_then(|matches| Self::from_arg_matches(&matches))
@@ -140,7 +140,7 @@ impl Cli {
     }
 }
 
-/// Whether a command line, the program's name first, is about `run`, however wrong the rest of it is.
+/// Returns whether `args`, starting with the binary name, invoke `run`, even if the remaining arguments are invalid.
 pub fn is_run(args: &[OsString]) -> bool {
     let mut args = args.iter().skip(1).map(|arg| arg.to_str().unwrap_or_default()).peekable();
     while let Some(flag) = args.next_if(|arg| arg.starts_with('-')) {
@@ -152,8 +152,8 @@ pub fn is_run(args: &[OsString]) -> bool {
     args.next() == Some("run")
 }
 
-/// Lets switches also take `=true` and `=false`, as all of Docker's do. This is used only for parsing, because the help
-/// would list these values at each switch.
+/// Allows boolean flags to accept `=true` and `=false`, as in Docker. Used only for parsing, because the help output
+/// would list the values for every flag.
 fn with_bool_values(command: clap::Command) -> clap::Command {
     let allow_value = |arg: Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
@@ -167,7 +167,7 @@ fn with_bool_values(command: clap::Command) -> clap::Command {
     command.mut_args(allow_value).mut_subcommands(with_bool_values)
 }
 
-/// Runs one command to its end.
+/// Runs the parsed command to completion.
 pub async fn run(cli: Cli) -> Result<()> {
     let target = &cli.target;
     match cli.command {
@@ -208,7 +208,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::System(command) => command.run(client).await,
         Command::Volume(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
-        // These commands need no daemon, or not always one.
+        // Handled in `run`, because these commands do not always require a daemon.
         Command::Lab(_)
         | Command::Logout(_)
         | Command::Version(_)
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(create("--attachable=false --internal"), create("--internal"));
         assert!(parse("swarmctl network create --attachable=maybe net").is_err());
         assert!(parse("swarmctl network create --driver=a=b net more=false").is_err());
-        // What follows the image is the container's.
+        // Arguments after the image are passed to the container unchanged.
         let service = parse("swarmctl service create busybox app --force=false").unwrap();
         assert!(service.contains("--force=false"), "{service}");
     }

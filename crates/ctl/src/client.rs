@@ -1,5 +1,5 @@
-//! The connection to a daemon. Calls are repeated while the cluster has no leader, and errors are
-//! explained to the user. All commands that talk to the cluster use it.
+//! Daemon connection shared by all cluster commands. Retries calls while the cluster has no leader and converts errors
+//! to user-facing messages.
 
 use std::io;
 use std::ops::Deref;
@@ -19,19 +19,19 @@ use crate::error::DaemonError;
 use crate::output;
 use crate::target::Target;
 
-/// How long a command that follows something waits for a leader.
+/// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A connection to one daemon.
+/// Connection to a daemon.
 #[derive(Clone)]
 pub struct Client {
     daemon: swarm_client::Client,
     target: Target,
-    /// Where it is, in words.
+    /// Daemon address for use in messages.
     host: String,
 }
 
-/// Gives the services, for calls without retries.
+/// Exposes the gRPC clients for calls without retries.
 impl Deref for Client {
     type Target = swarm_client::Client;
 
@@ -43,28 +43,28 @@ impl Deref for Client {
 async fn probe(path: &Path, host: &str) -> Result<()> {
     match UnixStream::connect(path).await {
         Ok(_) => Ok(()),
-        // The daemon has just ended; the call itself waits for its return.
+        // The daemon has just exited; the call will wait for it to restart.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(()),
         Err(error) => Err(match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => anyhow!(
-                "swarmd is not running at {host}: start it, or name another daemon with \
-                 -H or SWARM_HOST"
+                "swarmd is not running at {host}: start it or specify another daemon with -H or \
+                 SWARM_HOST"
             ),
             io::ErrorKind::PermissionDenied => {
-                anyhow!("no permission to use {host}: run this as root")
+                anyhow!("permission denied while connecting to {host}: run this command as root")
             }
-            _ => anyhow!("cannot reach swarmd at {host}: {error}"),
+            _ => anyhow!("failed to connect to swarmd at {host}: {error}"),
         }),
     }
 }
 
 impl Client {
-    /// Connects to the daemon of `target`, or explains why none answers.
+    /// Connects to the daemon selected by `target`. Fails if no daemon is reachable.
     pub async fn connect(target: &Target) -> Result<Self> {
         Self::connect_from(target, 0).await
     }
 
-    /// Of several daemons, those from this place of the list on are tried first.
+    /// Connects to the first reachable endpoint, starting at index `offset`.
     async fn connect_from(target: &Target, offset: usize) -> Result<Self> {
         let mut resolved = target.resolve()?;
         let count = resolved.endpoints.len().max(1);
@@ -80,19 +80,19 @@ impl Client {
         Ok(Client { daemon, target: target.clone(), host })
     }
 
-    /// A new connection to the same cluster, if several daemons are known by another one with each `attempt`: one that answers
-    /// may have lost the others.
+    /// Opens a new connection to the same cluster. Each `attempt` starts at a different endpoint, because a reachable
+    /// daemon may be partitioned from the rest.
     pub async fn reconnect(&self, attempt: usize) -> Result<Self> {
         Self::connect_from(&self.target, attempt).await
     }
 
-    /// What the command line has said of the daemon.
+    /// Returns the daemon selection from the command line.
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// For a command that follows what goes on without it: it also waits for a leader when that takes long, but not longer
-    /// than the command itself may, and says what it waits for.
+    /// Returns a client for commands that monitor a background operation. The client waits longer for a leader, up to
+    /// the command's `limit`, and prints the reason for waiting.
     pub fn with_leader_wait(&self, limit: Option<Duration>) -> Self {
         let timeout = limit.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
         let daemon =
@@ -100,17 +100,17 @@ impl Client {
         Client { daemon, ..self.clone() }
     }
 
-    /// Asks the daemon for its version, node and cluster.
+    /// Returns the daemon's version and its node and cluster information.
     pub async fn info(&self) -> Result<InfoResponse> {
         let result = self.node().info(InfoRequest {}).await;
         if result.is_err() {
-            // A daemon that has ended meanwhile is told as one that does not run.
+            // If the daemon has exited, report that it is not running.
             Self::connect(&self.target).await?;
         }
         local_response(result)
     }
 
-    /// Calls `method` on a manager, and repeats it while there is no leader or the daemon restarts.
+    /// Calls `method` on a manager, retrying while there is no leader or the daemon is restarting.
     pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
@@ -119,7 +119,7 @@ impl Client {
         self.daemon.call(method, attempt).await.map_err(|error| self.convert_error(error))
     }
 
-    /// Explains the error of a call. If this node is not a manager, that is the explanation.
+    /// Converts a failed call's status to a user-facing error, which reports if this node is not a manager.
     pub async fn explain(&self, status: Status) -> Error {
         self.convert_error(self.daemon.classify_error(status).await)
     }
@@ -130,27 +130,28 @@ impl Client {
             CallError::NotManager(info) => anyhow!(not_manager_message(&info)),
             CallError::NoLeader(status) => no_quorum(&status),
             CallError::ConnectionLost => {
-                anyhow!("lost the connection to swarmd at {}: is it still running?", self.host)
+                anyhow!("lost connection to swarmd at {}: is the daemon still running?", self.host)
             }
             CallError::Indeterminate(source) => anyhow!(
-                "it is not known whether the change was made: look before you repeat it ({:#})",
+                "the change may or may not have been applied: check the current state before \
+                 retrying ({:#})",
                 self.convert_error(*source)
             ),
         }
     }
 }
 
-/// Says what a command waits for.
+/// Prints the reason for retrying a call.
 fn report_retry(error: &CallError) {
     output::diagnostic(match error {
         CallError::NoLeader(status) => {
-            format!("waiting for the managers' leader{}", format_cause(status))
+            format!("waiting for a cluster leader{}", format_cause(status))
         }
-        _ => "waiting for swarmd, which does not answer".to_owned(),
+        _ => "waiting for swarmd to respond".to_owned(),
     });
 }
 
-/// Why there is no leader, in brackets.
+/// Formats the reason for the missing leader in parentheses, or returns an empty string.
 fn format_cause(status: &Status) -> String {
     let cause = match ErrorReason::from_status(status) {
         ErrorReason::NoLeader => ErrorReason::cause(status),
@@ -162,35 +163,37 @@ fn format_cause(status: &Status) -> String {
 fn no_quorum(status: &Status) -> Error {
     let cause = format_cause(status);
     anyhow!(
-        "the cluster has no leader{cause}: more than half of its managers must run and reach each \
-         other; 'swarmctl info' lists them"
+        "the cluster has no leader{cause}: a majority of managers must be running and able to \
+         reach each other; run 'swarmctl info' to list them"
     )
 }
 
-/// Why this node cannot answer questions about the cluster.
+/// Returns the reason that this node cannot serve cluster requests.
 fn not_manager_message(info: &InfoResponse) -> String {
     let cause = match info.error.as_str() {
         "" => String::new(),
         error => format!(": {error}"),
     };
     match info.state() {
-        LocalState::Inactive => "this node is not in a cluster: make one with 'swarmctl init', or \
-             join one with 'swarmctl join --token TOKEN ADDR'"
-            .into(),
-        LocalState::Joining => format!("this node is still joining its cluster{cause}"),
+        LocalState::Inactive => {
+            "this node is not part of a cluster: create one with 'swarmctl init' or join one \
+             with 'swarmctl join --token TOKEN ADDR'"
+                .into()
+        }
+        LocalState::Joining => format!("this node is still joining the cluster{cause}"),
         LocalState::Locked => info.error.clone(),
         LocalState::InCluster if info.role() == NodeRole::Worker => format!(
-            "this node is a worker: run this on a manager, or make it one there with 'swarmctl \
-             node promote {}'",
+            "this node is a worker: run this command on a manager, or promote this node from a \
+             manager with 'swarmctl node promote {}'",
             info.hostname
         ),
         LocalState::Error | LocalState::InCluster => {
-            format!("this node cannot take part in its cluster{cause}")
+            format!("this node cannot participate in the cluster{cause}")
         }
     }
 }
 
-/// Whether no daemon listens on the socket.
+/// Returns whether the call failed because no daemon is listening on the socket.
 fn is_daemon_down(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -202,16 +205,16 @@ fn is_daemon_down(status: &Status) -> bool {
     false
 }
 
-/// The answer to a call that concerns only this node.
+/// Unwraps the response to a node-local call, converting failures to user-facing errors.
 pub fn local_response<T>(result: Result<Response<T>, Status>) -> Result<T> {
     match result {
         Ok(response) => Ok(response.into_inner()),
-        // The daemon has ended since the connection was checked.
+        // The daemon exited after the connection was checked.
         Err(status) if is_daemon_down(&status) => Err(anyhow!(
-            "swarmd is not running any more: start it, or name another daemon with -H or SWARM_HOST"
+            "swarmd is no longer running: start it or specify another daemon with -H or SWARM_HOST"
         )),
         Err(status) if is_transient(&status) => {
-            Err(DaemonError::from(status)).context("swarmd did not answer")
+            Err(DaemonError::from(status)).context("swarmd did not respond")
         }
         Err(status) => Err(DaemonError::from(status).into()),
     }
@@ -236,9 +239,9 @@ mod tests {
         let no_leader = |cause: &str| {
             ErrorReason::NoLeader.status(Code::Unavailable, format!("none: {cause}"), cause)
         };
-        let message = no_quorum(&no_leader("m2 does not answer")).to_string();
+        let message = no_quorum(&no_leader("m2 is unreachable")).to_string();
         assert!(
-            message.starts_with("the cluster has no leader (m2 does not answer): "),
+            message.starts_with("the cluster has no leader (m2 is unreachable): "),
             "{message}"
         );
         let message = no_quorum(&no_leader("")).to_string();

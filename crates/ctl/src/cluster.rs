@@ -1,5 +1,5 @@
-//! Commands on the cluster and this node's membership. All of them are under `swarmctl cluster`, also called `swarmctl
-//! swarm`. Those of [`ClusterCommand`] can be given without that word: `swarmctl init`.
+//! Cluster and membership commands under `swarmctl cluster` (alias `swarmctl swarm`). The commands in [`ClusterCommand`]
+//! are also available at the top level, such as `swarmctl init`.
 
 mod ca;
 mod doctor;
@@ -30,55 +30,55 @@ pub use edit::get_cluster;
 pub use join_token::{join_command, token};
 pub use set_managers::SetManagersFlags;
 
-/// The commands that need no `cluster` before them.
+/// Cluster commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Make a cluster with this node as its first manager
+    /// Initialize a cluster with this node as the first manager
     Init(Box<init::InitFlags>),
-    /// Join this node to a cluster
+    /// Join a cluster as a worker or manager
     Join(join::JoinFlags),
-    /// Show or rotate the token that lets nodes join
+    /// Display or rotate join tokens
     JoinToken(join_token::JoinTokenFlags),
-    /// Take this node out of its cluster
+    /// Leave the cluster
     Leave(leave::LeaveFlags),
-    /// Change settings of the cluster
+    /// Update the cluster configuration
     Update(update::UpdateFlags),
-    /// Show the cluster's root certificate, or replace it
+    /// Display or rotate the root CA
     Ca(ca::CaFlags),
-    /// Have every node try its networks, and say what is wrong
+    /// Run network diagnostics on all nodes and report problems
     Doctor(doctor::DoctorFlags),
-    /// Say why a task is where it is, or nowhere: node by node
+    /// Explain the placement of a task or service, node by node
     Explain(explain::ExplainFlags),
-    /// Say what would become of tasks, and change nothing
+    /// Simulate the effect of a change on task placement
     #[command(subcommand)]
     WhatIf(what_if::WhatIfCommand),
-    /// Move tasks so that nodes are more equal, after some have joined or come back
+    /// Redistribute tasks evenly across nodes
     Rebalance(rebalance::RebalanceFlags),
-    /// Show this node and its cluster
+    /// Display node and cluster information
     Info(info::InfoFlags),
     /// Unlock this manager after a restart
     Unlock(unlock::UnlockFlags),
-    /// Show or rotate the key that unlocks managers
+    /// Display or rotate the manager unlock key
     UnlockKey(unlock_key::UnlockKeyFlags),
 }
 
-/// All commands on the cluster.
+/// Subcommands of `cluster`.
 #[derive(Subcommand, Debug)]
 pub enum ClusterGroupCommand {
     #[command(flatten)]
     Cluster(ClusterCommand),
-    /// Copies of the whole state
+    /// Manage snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Make a cluster anew from a snapshot, or from what a manager left, while no manager runs
+    /// Recover a cluster offline from a snapshot or a manager's state directory
     Recover(recover::RecoverFlags),
-    /// Tell this node where managers are now, if all that it knew have moved
+    /// Set the manager addresses of this node after all managers have moved
     #[command(alias = "reach")]
     SetManagers(SetManagersFlags),
 }
 
 impl ClusterGroupCommand {
-    /// Runs the command. Some need no daemon, so the connection to `target` is made here.
+    /// Runs the subcommand, connecting to `target` only if it requires a daemon.
     pub async fn run(self, target: &Target) -> Result<()> {
         match self {
             Self::Cluster(command) => command.run(&Client::connect(target).await?).await,
@@ -90,7 +90,7 @@ impl ClusterGroupCommand {
 }
 
 impl ClusterCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Init(flags) => flags.run(client).await,
@@ -110,14 +110,14 @@ impl ClusterCommand {
     }
 }
 
-/// Whether a node takes tasks.
+/// Scheduling availability of a node.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 pub enum Availability {
-    /// Takes tasks
+    /// Accept new tasks
     Active,
-    /// Keeps its tasks, takes no new ones
+    /// Keep existing tasks but accept no new tasks
     Pause,
-    /// Its tasks move elsewhere
+    /// Move existing tasks to other nodes
     Drain,
 }
 
@@ -131,17 +131,17 @@ impl From<Availability> for NodeAvailability {
     }
 }
 
-/// Which of the two kinds of node.
+/// Role of a node.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 pub enum Role {
-    /// Runs tasks
+    /// Run tasks
     Worker,
-    /// Also keeps the cluster's state
+    /// Run tasks and manage the cluster state
     Manager,
 }
 
 impl Role {
-    /// Its name.
+    /// Returns the lowercase role name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Worker => "worker",

@@ -1,9 +1,9 @@
-//! Completion of commands, flags and names. `swarmctl completion` writes a small script for a shell. The script has this program
-//! answer what could follow what is typed, by way of [`complete`].
+//! Shell completion for commands, flags and object names. `swarmctl completion` prints a small script that calls back
+//! into [`complete`] for candidates.
 //!
-//! - [`typed`]: what is typed, as words.
-//! - [`arguments`]: which arguments name objects, and which objects.
-//! - [`names`]: the names that there are now.
+//! - [`request`]: parses the shell's request and formats candidates.
+//! - [`arguments`]: maps arguments to object kinds.
+//! - [`names`]: fetches the names of existing objects.
 
 mod arguments;
 mod names;
@@ -19,13 +19,13 @@ use crate::output;
 use crate::target::Target;
 use request::CommandLine;
 
-/// The first word of a call by a shell's script.
+/// Hidden subcommand that completion scripts invoke.
 pub const COMPLETE_COMMAND: &str = "__complete";
 
-/// Flags of `completion`.
+/// Options for `completion`.
 #[derive(Args, Debug)]
 pub struct CompletionFlags {
-    /// The shell that is to read it
+    /// Shell to generate the script for
     shell: Shell,
 }
 
@@ -36,7 +36,7 @@ impl CompletionFlags {
             Shell::Bash => include_str!("completion/swarmctl.bash"),
             Shell::Zsh => include_str!("completion/swarmctl.zsh"),
             Shell::Fish => include_str!("completion/swarmctl.fish"),
-            // Others know the commands and flags, but no names.
+            // Other shells complete commands and flags, but not object names.
             other => {
                 let mut script = Vec::new();
                 clap_complete::generate(other, &mut command, "swarmctl", &mut script);
@@ -47,8 +47,7 @@ impl CompletionFlags {
     }
 }
 
-/// Answers a shell's script: what could be in the place of the word that is being typed, one in a line. Whatever goes wrong is
-/// not told, because it would be in the way of somebody who types.
+/// Prints the candidates for the current word, one per line. Errors are not reported, because they would disrupt the prompt.
 pub fn complete(request: &[OsString]) -> Result<()> {
     let Some((shell, line)) = CommandLine::parse(request) else { return Ok(()) };
     let matches = find_candidates(&line);
@@ -61,7 +60,7 @@ fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
     let Some(index) = line.args.len().checked_sub(1).filter(|index| *index > 0) else {
         return Vec::new();
     };
-    // The daemon that the line names so far.
+    // Use the daemon selected by the preceding arguments.
     let parsed =
         crate::Cli::command().ignore_errors(true).try_get_matches_from(&line.args[..index]);
     let target = parsed.ok().and_then(|matches| Target::from_arg_matches(&matches).ok());
@@ -73,7 +72,8 @@ fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
     filter_flags(candidates.unwrap_or_default(), line.current())
 }
 
-/// Flags are offered to those who have begun one, or if there is nothing else; short ones never, because they are typed faster.
+/// Keeps long flags only if the current word starts with `-` or there are no other candidates. Short flags are always
+/// omitted, because typing them is faster.
 fn filter_flags(
     mut candidates: Vec<CompletionCandidate>,
     current: &str,
@@ -92,7 +92,7 @@ fn filter_flags(
 mod tests {
     use super::*;
 
-    /// What is offered for a line that ends where somebody types, without a daemon.
+    /// Returns the candidates for the last word of `line`, without a daemon.
     fn complete_line(line: &str) -> Vec<String> {
         let args = line.split(' ').map(OsString::from).collect();
         let candidates = find_candidates(&CommandLine { args });

@@ -1,4 +1,4 @@
-//! Commands on configs.
+//! `swarmctl config`: manages configs.
 
 mod create;
 mod inspect;
@@ -10,23 +10,23 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-/// Commands on configs.
+/// Subcommands of `config`.
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Make a config from a file or stdin
+    /// Create a config from a file or STDIN
     Create(create::CreateFlags),
     /// List configs
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Show configs in detail
+    /// Display detailed information on one or more configs
     Inspect(inspect::InspectFlags),
-    /// Remove configs
+    /// Remove one or more configs
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }
 
 impl ConfigCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,

@@ -1,5 +1,5 @@
-//! Connections to daemons on other machines: over TLS as a client of the cluster, or by the user's own ssh. Of several daemons,
-//! the first that answers is taken.
+//! Connections to remote daemons, over TLS with a client certificate or through the user's `ssh`. With multiple
+//! endpoints, the first to respond is used.
 
 use std::io;
 use std::path::Path;
@@ -18,36 +18,37 @@ use tokio::time::timeout;
 
 use crate::endpoint::Endpoint;
 
-/// A daemon that has not answered by then gets company: the next one is asked too.
+/// Delay before the next endpoint is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
-/// A daemon that has not answered by then is taken to be down.
+/// Timeout for a TLS connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same where somebody may have to type a password.
+/// Timeout for an SSH connection, which may include a password prompt.
 const SSH_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Exit code of ssh if it is ssh that has failed.
+/// Exit code of `ssh` if the connection or login fails.
 const EXIT_SSH_FAILED: i32 = 255;
-/// Exit code of a shell that does not find a program.
+/// Exit code of a shell if the command is not found.
 const EXIT_NOT_FOUND: i32 = 127;
 
-/// Bytes to a daemon and back.
+/// Bidirectional byte stream to a daemon.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-/// Daemons of one cluster, and how to get to them.
+/// Daemon endpoints of one cluster, with the credentials to connect to them.
 pub struct Endpoints {
     pub endpoints: Vec<Endpoint>,
-    /// What TLS needs.
+    /// TLS client credentials.
     pub files: Option<ClientFiles>,
 }
 
-/// Connects, or says why no daemon answers. Later connections are made when they are needed, to whichever answers then.
+/// Connects to the first endpoint that responds, and fails if none does. The client reconnects on demand to any
+/// available endpoint.
 pub async fn open(endpoints: Endpoints) -> Result<swarm_client::Client> {
-    let first = endpoints.connect().await.context("cannot reach the cluster")?;
+    let first = endpoints.connect().await.context("failed to connect to the cluster")?;
     Ok(build_client(Arc::new(endpoints), Some(first)))
 }
 
-/// Connects when something is asked.
+/// Returns a client that connects on first use.
 pub fn open_lazy(endpoints: Arc<Endpoints>) -> swarm_client::Client {
     build_client(endpoints, None)
 }
@@ -70,7 +71,7 @@ fn build_client(
 }
 
 impl Endpoints {
-    /// The daemons in words.
+    /// Formats the endpoints for use in messages.
     pub fn describe(&self) -> String {
         let urls: Vec<String> = self.endpoints.iter().map(Endpoint::to_string).collect();
         urls.join(" or ")
@@ -88,7 +89,7 @@ impl Endpoints {
             let delay = if next.is_some() { ATTEMPT_DELAY } else { Duration::MAX };
             match timeout(delay, attempts.next()).await {
                 Ok(Some(Ok(stream))) => return Ok(stream),
-                // All daemons of a cluster would say the same.
+                // Every daemon in the cluster would deny access too.
                 Ok(Some(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
                     return Err(error);
                 }
@@ -99,13 +100,14 @@ impl Endpoints {
     }
 
     async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
-        let timed_out =
-            |_| io::Error::new(io::ErrorKind::TimedOut, format!("{endpoint} does not answer"));
+        let timed_out = |_| {
+            io::Error::new(io::ErrorKind::TimedOut, format!("connection to {endpoint} timed out"))
+        };
         match endpoint {
             Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
             Endpoint::Tcp { host, port } => {
-                let missing = "tcp:// needs the files of a client: import its context, or name \
-                               their folder with SWARM_CERT_PATH";
+                let missing = "tcp:// requires client certificates: import a context or set \
+                     SWARM_CERT_PATH to the certificate directory";
                 let files = self.files.as_ref().ok_or_else(|| io::Error::other(missing))?;
                 let connected = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
                     .await
@@ -121,7 +123,7 @@ impl Endpoints {
     }
 }
 
-/// Has `swarmctl` on the other host pass everything on to the daemon there.
+/// Runs `swarmctl system dial-stdio` on the remote host to proxy the connection to its daemon.
 async fn connect_ssh(
     login: &str,
     port: Option<u16>,
@@ -136,23 +138,30 @@ async fn connect_ssh(
     }
     ssh.args(["--", login, &format!("swarmctl --host {host} system dial-stdio")]);
     let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut ssh = spawned.map_err(|e| io::Error::new(e.kind(), format!("cannot run ssh: {e}")))?;
+    let mut ssh =
+        spawned.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;
     let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
-        return Err(io::Error::other("ssh has no streams"));
+        return Err(io::Error::other("failed to open stdin and stdout of ssh"));
     };
     let mut output = BufReader::new(output);
-    // A daemon speaks first.
+    // The daemon sends data first, so EOF indicates a failure.
     if output.fill_buf().await?.is_empty() {
-        // The reason stands above, in the words of ssh or of the other host.
+        // Details have already been printed to stderr by ssh or the remote host.
         return Err(io::Error::other(match ssh.wait().await?.code() {
-            Some(EXIT_SSH_FAILED) => format!("ssh cannot log in to {login}"),
+            Some(EXIT_SSH_FAILED) => format!("ssh login to {login} failed"),
             Some(EXIT_NOT_FOUND) => {
-                format!("{login} has no swarmctl, or not on the PATH of commands by ssh")
+                format!(
+                    "swarmctl not found on {login}: it must be on the PATH of non-interactive \
+                     SSH sessions"
+                )
             }
-            _ => format!("{login} may not use {}, or no swarmd is there", socket.display()),
+            _ => format!(
+                "{login} has no permission to use {}, or swarmd is not running",
+                socket.display()
+            ),
         }));
     }
-    // It ends with its input.
+    // ssh exits when its stdin is closed.
     tokio::spawn(async move { ssh.wait().await });
     Ok(Box::new(join(output, input)))
 }

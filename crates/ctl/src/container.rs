@@ -1,7 +1,7 @@
-//! Commands on containers, those that people run by hand and those of tasks, on whatever node they are.
+//! Commands for standalone and task containers on any node.
 //!
-//! They speak with the engine of the container's node, in Docker's API ([`crate::engine`]). [`place`] finds the container,
-//! [`streams`] connects it with the user, [`flags`] are those for new ones.
+//! The commands call the Docker API of the container's node ([`crate::engine`]). [`resolve`] locates the container,
+//! [`streams`] attaches the standard streams, and [`flags`] defines the options for new containers.
 
 mod attach;
 mod commit;
@@ -37,74 +37,74 @@ use crate::client::Client;
 
 pub use resolve::NodeFlag;
 
-/// Commands that need not be written after `container`.
+/// Container commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
 pub enum ContainerCommand {
-    /// Run a command in a new container
+    /// Create and run a new container from an image
     Run(Box<run::RunFlags>),
-    /// Run a command in a container that runs
+    /// Execute a command in a running container
     Exec(exec::ExecFlags),
     /// List containers
     #[command(visible_alias = "ls", alias = "list")]
     Ps(ls::LsFlags),
-    /// Show what a container, a task or a service has written
+    /// Fetch the logs of a container, task or service
     Logs(logs::ContainerLogsFlags),
-    /// Stay with a running container: its output, its input, its end
+    /// Attach local standard input, output, and error streams to a running container
     Attach(attach::AttachFlags),
-    /// Copy files into a container, out of it, or from one to another
+    /// Copy files between containers and the local filesystem
     Cp(cp::CpFlags),
-    /// Show the cluster, live; or the processes of a container
+    /// Display a live cluster dashboard, or the running processes of a container
     Top(top::TopFlags),
-    /// Show what containers use, as it changes
+    /// Display a live stream of container resource usage statistics
     Stats(stats::StatsFlags),
-    /// Make a container without starting it
+    /// Create a new container
     Create(Box<create::CreateCommandFlags>),
-    /// Start containers
+    /// Start one or more stopped containers
     Start(start::StartFlags),
-    /// Stop containers
+    /// Stop one or more running containers
     Stop(lifecycle::StopFlags),
-    /// Stop containers and start them again
+    /// Restart one or more containers
     Restart(lifecycle::StopFlags),
-    /// Kill containers, or send them a signal
+    /// Kill one or more running containers
     Kill(lifecycle::KillFlags),
-    /// Suspend all processes of containers
+    /// Pause all processes within one or more containers
     Pause(lifecycle::ContainersFlags),
-    /// Let suspended containers go on
+    /// Unpause all processes within one or more containers
     Unpause(lifecycle::ContainersFlags),
-    /// Wait until containers have ended, and show their exit codes
+    /// Block until one or more containers stop, then print their exit codes
     Wait(wait::WaitFlags),
-    /// Remove containers
+    /// Remove one or more containers
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Give a container another name
+    /// Rename a container
     Rename(rename::RenameFlags),
-    /// Show the ports of the node that lead to a container
+    /// List the port mappings of a container
     Port(port::PortFlags),
-    /// Have ports of this machine lead to those of a container or service
+    /// Forward local ports to a container or service
     PortForward(port_forward::PortForwardFlags),
-    /// Show what a container has changed of its image's files
+    /// Inspect changes to files or directories on a container's filesystem
     Diff(diff::DiffFlags),
-    /// Write all files of a container as an archive
+    /// Export a container's filesystem as a tar archive
     Export(export::ExportFlags),
-    /// Make an image of a container
+    /// Create a new image from a container's changes
     Commit(commit::CommitFlags),
 }
 
-/// All commands on containers.
+/// Subcommands of `container`.
 #[derive(Subcommand, Debug)]
 pub enum ContainerGroupCommand {
     #[command(flatten)]
     Common(ContainerCommand),
-    /// Show all there is to say of containers
+    /// Display detailed information on one or more containers
     Inspect(inspect::InspectFlags),
-    /// Change what containers may use
+    /// Update the configuration of one or more containers
     Update(update::UpdateFlags),
-    /// Remove all containers that do not run
+    /// Remove all stopped containers
     Prune(prune::PruneFlags),
 }
 
 impl ContainerGroupCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Common(command) => command.run(client).await,
@@ -116,7 +116,7 @@ impl ContainerGroupCommand {
 }
 
 impl ContainerCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Run(flags) => flags.run(client).await,

@@ -1,4 +1,4 @@
-//! Commands on contexts: clusters that this user has the addresses and files for. They need no daemon.
+//! `swarmctl context`: manages saved cluster endpoints and credentials. Does not require a daemon.
 
 mod create;
 mod export;
@@ -14,31 +14,31 @@ mod switch;
 use anyhow::Result;
 use clap::Subcommand;
 
-/// Commands on contexts.
+/// Subcommands of `context`.
 #[derive(Subcommand, Debug)]
 pub enum ContextCommand {
-    /// Make a context of addresses and files
+    /// Create a context
     Create(create::CreateFlags),
-    /// Write a context with all its files to one file
+    /// Export a context and its credentials to a tar archive
     Export(export::ExportFlags),
-    /// Make a context of such a file, as 'client create' also writes it
+    /// Import a context from an archive written by 'context export' or 'client create'
     Import(import::ImportFlags),
-    /// Show contexts in full, without their keys
+    /// Display detailed information on one or more contexts
     Inspect(inspect::InspectFlags),
     /// List contexts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Remove contexts, with their files
+    /// Remove one or more contexts and their credentials
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Show the name of the context that counts
+    /// Print the name of the current context
     Show(show::ShowFlags),
-    /// Have a context count from now on
+    /// Set the current context
     Use(switch::UseFlags),
 }
 
 impl ContextCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(),

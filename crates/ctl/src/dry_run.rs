@@ -1,4 +1,4 @@
-//! Shows what a change would do to tasks, as the managers simulate it: for `--dry-run` and `what-if`.
+//! Simulates changes on the managers and prints their effect on tasks, for `--dry-run` and `what-if`.
 
 use std::collections::BTreeSet;
 
@@ -10,26 +10,26 @@ use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
 use crate::{output, table};
 
-/// Combines several changes into one, in their order.
+/// Combines changes into one batch, preserving their order.
 pub fn batch(changes: impl IntoIterator<Item = Change>) -> Change {
     let wrap = |change| SimulateChangeRequest { change: Some(change), validate_only: false };
     Change::Batch(SimulatedChanges { changes: changes.into_iter().map(wrap).collect() })
 }
 
-/// Shows what the change would do. Nothing is changed.
+/// Simulates the change and prints the result, without applying it.
 pub async fn show(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = call!(client, simulate_change, request)?;
     Ok(output::multiline(&format_result(response))?)
 }
 
-/// Fails if the managers would refuse the change. Nothing is changed.
+/// Fails if the managers would reject the change. Does not apply it.
 pub async fn check(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: true };
     call!(client, simulate_change, request).map(drop)
 }
 
-/// Ids of the services that the updates among `changes` would leave as they are.
+/// Returns the IDs of services that the updates in `changes` would not modify.
 pub async fn unchanged_services(client: &Client, changes: Change) -> Result<BTreeSet<String>> {
     let request = SimulateChangeRequest { change: Some(changes), validate_only: true };
     Ok(call!(client, simulate_change, request)?.unchanged_services.into_iter().collect())
@@ -39,13 +39,13 @@ fn format_result(mut response: SimulateChangeResponse) -> String {
     response.slots.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut text = String::new();
     if !response.slots.is_empty() {
-        let mut lines = vec!["TASK\tNOW ON\tWOULD BE ON\tNOTE".to_owned()];
+        let mut lines = vec!["TASK\tCURRENT NODE\tNEW NODE\tREASON".to_owned()];
         lines.extend(response.slots.iter().map(row));
         text = table::align(&lines) + "\n";
     }
     text += &summary(&response);
     if response.incomplete {
-        text += "The simulation ended before everything had come to rest: more may follow.\n";
+        text += "The simulation stopped before the cluster converged; more changes may follow.\n";
     }
     text
 }
@@ -57,7 +57,7 @@ fn row(slot: &SimulatedSlot) -> String {
 }
 
 fn summary(response: &SimulateChangeResponse) -> String {
-    // Entries without a slot are services that explain why they have no task.
+    // Entries without a slot describe services that have no tasks.
     let slots = response.slots.iter().filter(|slot| slot.name.contains('.'));
     let (idle, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
     let tasks = |count: usize| match count {
@@ -68,13 +68,13 @@ fn summary(response: &SimulateChangeResponse) -> String {
     let counts = [
         (placed.len(), "would be started"),
         (idle.len(), "would not run"),
-        (unchanged, if unchanged == 1 { "would stay as it is" } else { "would stay as they are" }),
+        (unchanged, if unchanged == 1 { "would be unchanged" } else { "would be unchanged" }),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
     let parts: Vec<String> =
         counts.map(|(count, outcome)| format!("{} {outcome}", tasks(count))).collect();
     let summary = if parts.is_empty() { "No task would change".into() } else { parts.join(", ") };
-    format!("{summary}. Nothing was changed.\n")
+    format!("{summary}. No changes were applied.\n")
 }
 
 #[cfg(test)]
@@ -94,19 +94,18 @@ mod tests {
         let text =
             format_result(SimulateChangeResponse { slots, unchanged: 1, ..Default::default() });
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], "TASK      NOW ON    WOULD BE ON   NOTE");
-        assert!(lines[1].starts_with("web.2     m1        m2"), "{text}");
-        assert!(lines[2].ends_with(&format!("-             {reason}")), "{text}");
+        assert_eq!(lines[0], "TASK      CURRENT NODE   NEW NODE   REASON");
+        assert!(lines[1].starts_with("web.2     m1             m2"), "{text}");
+        assert!(lines[2].ends_with(&format!("-          {reason}")), "{text}");
         assert_eq!(
             lines[4],
-            "1 task would be started, 1 task would not run, 1 task would stay as it is. \
-             Nothing was changed."
+            "1 task would be started, 1 task would not run, 1 task would be unchanged. No \
+             changes were applied."
         );
-        let slots =
-            vec![slot("web.1", "", "", reason), slot("nightly", "", "", "it runs at night")];
+        let slots = vec![slot("web.1", "", "", reason), slot("nightly", "", "", "scheduled job")];
         let text = format_result(SimulateChangeResponse { slots, ..Default::default() });
-        assert!(text.ends_with("\n1 task would not run. Nothing was changed.\n"), "{text}");
+        assert!(text.ends_with("\n1 task would not run. No changes were applied.\n"), "{text}");
         let text = format_result(SimulateChangeResponse::default());
-        assert_eq!(text, "No task would change. Nothing was changed.\n");
+        assert_eq!(text, "No task would change. No changes were applied.\n");
     }
 }

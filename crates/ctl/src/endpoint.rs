@@ -1,4 +1,4 @@
-//! Where a daemon is: `unix:///PATH`, `tcp://HOST[:PORT]` or `ssh://[USER@]HOST[:PORT][/PATH]`.
+//! Daemon addresses: `unix:///PATH`, `tcp://HOST[:PORT]` or `ssh://[USER@]HOST[:PORT][/PATH]`.
 
 use std::fmt::{Display, Formatter};
 use std::path::PathBuf;
@@ -6,19 +6,19 @@ use std::str::FromStr;
 
 use anyhow::{Error, anyhow};
 
-/// The socket of a daemon by default.
+/// Default path of the daemon socket.
 pub const DEFAULT_SOCKET: &str = "/run/swarmd/swarmd.sock";
-/// The port on which nodes serve clients, as with Docker.
+/// Default TLS port for remote clients, matching Docker.
 pub const DEFAULT_PORT: u16 = 2376;
 
-/// A place where a daemon answers.
+/// Address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Endpoint {
-    /// A socket of this host.
+    /// Local Unix socket.
     Unix(PathBuf),
-    /// A node's port for clients, which need the files of one.
+    /// TLS port of a node. Requires client certificates.
     Tcp { host: String, port: u16 },
-    /// The socket of another host, where the user may log in.
+    /// Unix socket on a remote host, reached through SSH.
     Ssh { login: String, port: Option<u16>, socket: PathBuf },
 }
 
@@ -37,7 +37,7 @@ impl FromStr for Endpoint {
                 let socket =
                     if path.is_empty() { DEFAULT_SOCKET.into() } else { format!("/{path}").into() };
                 let (login, port) = split_host_port(authority)?;
-                // It would be an option of the ssh command.
+                // Prevent option injection into the `ssh` command line.
                 let is_option = login.starts_with('-') || login.contains("@-");
                 (!is_option).then(|| Self::Ssh { login: login.to_owned(), port, socket })
             }
@@ -45,14 +45,14 @@ impl FromStr for Endpoint {
         };
         parse().ok_or_else(|| {
             anyhow!(
-                "invalid host \"{text}\": want unix:///PATH, tcp://HOST[:PORT] or \
+                "invalid host \"{text}\": expected unix:///PATH, tcp://HOST[:PORT] or \
                  ssh://[USER@]HOST[:PORT][/PATH]"
             )
         })
     }
 }
 
-/// Host and port of `HOST`, `HOST:PORT` or `[IPV6]:PORT`, without the brackets.
+/// Splits `HOST`, `HOST:DEFAULT_PORT` or `[IPV6]:DEFAULT_PORT` into host and port, removing the brackets.
 fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),

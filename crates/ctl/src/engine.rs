@@ -1,5 +1,4 @@
-//! Docker's Engine API of one node, as commands on containers and images use it: this node's, or another one's through a
-//! manager.
+//! Docker Engine API client for container and image commands. Targets the connected node, or another node through a manager.
 
 pub mod archive;
 mod fan_out;
@@ -25,26 +24,26 @@ use crate::client::Client;
 
 pub use fan_out::get_from_all_nodes;
 
-/// Characters that stand for themselves in a path (RFC 3986, section 2.3).
+/// Characters to percent-encode: all except the unreserved set (RFC 3986, section 2.3).
 const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// What is sent with a request.
+/// Request body.
 pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, io::Error>;
 
-/// The engine of a node. Clones are the same one.
+/// Client for the engine of one node. Clones refer to the same engine.
 #[derive(Clone)]
 pub struct Engine {
     client: Client,
-    /// Id or name of the node. None is the one that `client` is connected to.
+    /// Node ID or name. `None` selects the node that `client` is connected to.
     node: Option<String>,
 }
 
-/// Why an engine has not done what it was asked for.
+/// Error response from an engine.
 #[derive(Debug)]
 pub struct ApiError {
     pub status: StatusCode,
     pub message: String,
-    /// That of a program that could not be run, as a shell has it.
+    /// Shell-style exit code, if a command could not be executed.
     pub exit_code: Option<u8>,
 }
 
@@ -57,18 +56,18 @@ impl Display for ApiError {
 impl std::error::Error for ApiError {}
 
 impl ApiError {
-    /// Because nothing has this name.
+    /// Creates a 404 error.
     pub fn not_found(message: String) -> Self {
         Self { status: StatusCode::NOT_FOUND, message, exit_code: None }
     }
 }
 
-/// Whether an engine has refused with this status.
+/// Returns whether `error` is an [`ApiError`] with this status.
 pub fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
     error.downcast_ref::<ApiError>().is_some_and(|error| error.status == status)
 }
 
-/// The path of a call, of its parts and parameters.
+/// Builds a percent-encoded request path from segments and query parameters.
 pub fn path(segments: &[&str], parameters: &[(&str, &str)]) -> String {
     let encode = |text| utf8_percent_encode(text, ENCODE_SET);
     let mut path = String::new();
@@ -82,24 +81,24 @@ pub fn path(segments: &[&str], parameters: &[(&str, &str)]) -> String {
     path
 }
 
-/// No body.
+/// Returns an empty request body.
 pub fn empty_body() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body that comes piece by piece.
+/// Wraps a stream of chunks as a request body.
 pub fn stream_body(stream_body: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     use futures::TryStreamExt;
     StreamBody::new(stream_body.map_ok(Frame::data)).boxed_unsync()
 }
 
 impl Engine {
-    /// That of `node`, or of the connected one.
+    /// Creates a client for `node`, or for the connected node if `None`.
     pub fn new(client: &Client, node: Option<&str>) -> Self {
         Self { client: client.clone(), node: node.map(str::to_owned) }
     }
 
-    /// Sends a request, and fails unless it is carried out.
+    /// Sends a request. Returns an [`ApiError`] for 4xx and 5xx responses.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
         let response = match self.client.send_engine_request(self.node.as_deref(), request).await {
             Ok(response) => response,
@@ -113,24 +112,24 @@ impl Engine {
         let body = read_json(response).await.unwrap_or_default();
         let message = match body["message"].as_str() {
             Some(message) => message.to_owned(),
-            None => format!("the engine answered {status} without a reason"),
+            None => format!("engine returned {status} without an error message"),
         };
         let exit_code = body["exitCode"].as_u64().and_then(|code| u8::try_from(code).ok());
         Err(ApiError { status, message, exit_code }.into())
     }
 
-    /// Sends a request without a body. The answer may be a stream.
+    /// Sends a request without a body and returns the response, which may be streamed.
     pub async fn request(&self, method: Method, path: String) -> Result<Response<Incoming>> {
         let request = Request::builder().method(method).uri(path).header(HOST, "node");
         self.send(request.body(empty_body())?).await
     }
 
-    /// What a path shows.
+    /// Sends a GET request and parses the JSON response.
     pub async fn get(&self, path: String) -> Result<Value> {
         read_json(self.request(Method::GET, path).await?).await
     }
 
-    /// Has the engine do something. Null if it tells nothing of it.
+    /// Sends a JSON POST request and parses the response. Returns null for an empty response.
     pub async fn post(&self, path: String, body: &Value) -> Result<Value> {
         let bytes = Full::from(body.to_string()).map_err(|never| match never {}).boxed_unsync();
         let request = Request::post(path).header(HOST, "node");
@@ -138,7 +137,7 @@ impl Engine {
         read_json(self.send(request).await?).await
     }
 
-    /// Opens a connection to the streams of a container or a command.
+    /// Upgrades the connection to a raw stream, as used by attach and exec.
     pub async fn upgrade(&self, path: String, body: &Value) -> Result<TokioIo<Upgraded>> {
         let bytes = Full::from(body.to_string()).map_err(|never| match never {}).boxed_unsync();
         let request = Request::post(path)
@@ -149,22 +148,22 @@ impl Engine {
             .body(bytes)?;
         let mut response = self.send(request).await?;
         let upgraded = hyper::upgrade::on(&mut response).await;
-        Ok(TokioIo::new(upgraded.context("the engine opened no stream")?))
+        Ok(TokioIo::new(upgraded.context("failed to upgrade the engine connection")?))
     }
 }
 
-/// The engine, or the way there, ended in the middle of an answer. What HTTP says of it helps nobody.
+/// Error for a response that was interrupted. The underlying HTTP error is not useful to users.
 fn connection_lost<E>(_: E) -> anyhow::Error {
-    anyhow::anyhow!("the connection to the node was lost")
+    anyhow::anyhow!("lost connection to the node")
 }
 
-/// The answer as a whole. Null if it is empty.
+/// Reads the entire response body as JSON. Returns null if the body is empty.
 pub async fn read_json(response: Response<Incoming>) -> Result<Value> {
     let bytes = response.into_body().collect().await.map_err(connection_lost)?.to_bytes();
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&bytes).context("the engine's answer is no JSON")
+    serde_json::from_slice(&bytes).context("invalid JSON in engine response")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Errors as users see them: one line each, and an exit code.
+//! User-facing error reporting: single-line messages and exit codes.
 
 use std::error::Error as _;
 use std::fmt::{Display, Formatter};
@@ -10,22 +10,22 @@ use anyhow::{Error, Result};
 use clap::error::{ContextKind, ContextValue};
 use tonic::Code;
 
-/// Exit code after Ctrl-C, as shells have it.
+/// Exit code after SIGINT, following shell convention.
 const EXIT_INTERRUPTED: u8 = 130;
-/// Exit code after SIGTERM, as shells have it.
+/// Exit code after SIGTERM, following shell convention.
 const EXIT_TERMINATED: u8 = 143;
-/// Exit code for a wrong command line, as most tools have it.
+/// Exit code for invalid command-line usage.
 const EXIT_USAGE: u8 = 2;
 
-/// Exit code of `run` if there is no container whose code it could have, as with Docker.
+/// Exit code of `run` if the container could not be run, matching Docker.
 pub const EXIT_RUN_FAILED: u8 = 125;
 
-/// An error that the daemon returned.
+/// Error status returned by the daemon.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DaemonError {
-    /// Its gRPC code.
+    /// The gRPC status code.
     pub code: Code,
-    /// Its message.
+    /// Error message.
     pub message: String,
 }
 
@@ -40,14 +40,14 @@ impl std::error::Error for DaemonError {}
 impl From<tonic::Status> for DaemonError {
     fn from(status: tonic::Status) -> Self {
         let message = match status.message() {
-            "" => format!("the daemon answered {:?} without a reason", status.code()),
+            "" => format!("daemon returned {:?} without an error message", status.code()),
             message => message.to_owned(),
         };
         DaemonError { code: status.code(), message }
     }
 }
 
-/// Ends the command with this exit code and without a message, because everything was printed already.
+/// Error that exits with this code without printing a message, because the failure has already been reported.
 #[derive(Debug)]
 pub struct SilentExit(pub u8);
 
@@ -59,37 +59,37 @@ impl Display for SilentExit {
 
 impl std::error::Error for SilentExit {}
 
-/// The error for a wait that the user ended.
+/// Returns the error for a command interrupted by SIGINT.
 pub fn interrupted() -> Error {
     SilentExit(EXIT_INTERRUPTED).into()
 }
 
-/// The error for a command that was told to end.
+/// Returns the error for a command terminated by SIGTERM.
 pub fn terminated() -> Error {
     SilentExit(EXIT_TERMINATED).into()
 }
 
-/// Whether the daemon reported that the object does not exist.
+/// Returns whether the daemon reported that the object does not exist.
 pub fn is_not_found(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::NotFound)
 }
 
-/// Whether the daemon reported that the object is in use, for example by a service.
+/// Returns whether the daemon reported that the object is in use, for example by a service.
 pub fn is_in_use(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::FailedPrecondition)
 }
 
-/// Whether the object was changed by someone else between reading and writing.
+/// Returns whether an update failed because the object was modified concurrently.
 pub fn is_stale(error: &Error) -> bool {
     error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::Aborted)
 }
 
-/// Refuses a flag of Docker's that is not built here.
+/// Fails if an unsupported Docker flag is set.
 pub fn reject_unsupported(flag: &str, is_set: bool) -> Result<()> {
     if is_set { Err(anyhow::anyhow!("{flag} is not supported yet")) } else { Ok(()) }
 }
 
-/// Combines the errors of a command with several arguments into one, or returns success.
+/// Combines errors into one, with a line per error. Returns `Ok` if there are none.
 pub fn join_errors(errors: Vec<Error>) -> Result<()> {
     if errors.is_empty() {
         return Ok(());
@@ -98,8 +98,8 @@ pub fn join_errors(errors: Vec<Error>) -> Result<()> {
     Err(anyhow::anyhow!(lines.join("\n")))
 }
 
-/// Prints an error of the command line in one line, and returns the exit code for it. `run` has one of its own, so that it is not
-/// taken for the container's.
+/// Prints a usage error on one line and returns the exit code. `run` uses a distinct code, so that it is not mistaken
+/// for the container's exit code.
 pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
     crate::output::diagnostic(usage_message(error));
     ExitCode::from(if is_run { EXIT_RUN_FAILED } else { EXIT_USAGE })
@@ -117,7 +117,7 @@ fn usage_message(error: &clap::Error) -> String {
         Some(ContextValue::Strings(names)) => names.as_slice(),
         _ => &[],
     };
-    // `leave` is never run because of a guess.
+    // Never suggest `leave`, which is destructive.
     if suggestions.iter().any(|name| name == "leave") {
         format!("error: unrecognized command '{command}': see 'swarmctl --help'")
     } else {
@@ -125,7 +125,7 @@ fn usage_message(error: &clap::Error) -> String {
     }
 }
 
-/// The error, with a reason that does not speak of strings and types where a number is wanted.
+/// Formats the error, replacing Rust's integer parsing messages with simpler text.
 fn simplify_int_error(error: &clap::Error) -> String {
     let text = error.to_string();
     let Some(reason) = error.source().and_then(|source| source.downcast_ref::<ParseIntError>())
@@ -133,18 +133,18 @@ fn simplify_int_error(error: &clap::Error) -> String {
         return text;
     };
     let message = match reason.kind() {
-        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "the number is too large",
-        _ => "want a whole number",
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "number is out of range",
+        _ => "expected an integer",
     };
     text.replace(&reason.to_string(), message)
 }
 
-/// The error, and in parentheses what was perhaps meant, without the usage that follows.
+/// Condenses a clap error to one line, with tips in parentheses and without the usage text.
 fn condense(message: &str) -> String {
     let (error, rest) = message.split_once("\n\n").unwrap_or((message, ""));
     let joined = |lines: &str| lines.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     let tips = rest.split("\n\n").flat_map(|text| text.split("tip: ").skip(1));
-    // How a flag could be a value helps nobody who has mistyped one.
+    // Omit the tip about passing a flag as a value, which does not help with typos.
     let tips = tips.map(|tip| joined(tip.trim_end())).filter(|tip| !tip.starts_with("to pass "));
     let tips: String = tips.map(|tip| format!(" ({tip})")).collect();
     joined(error).trim_end().to_owned() + &tips
@@ -159,7 +159,7 @@ pub fn report(error: &Error) -> ExitCode {
         .chain()
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
         .any(|e| e.kind() == io::ErrorKind::BrokenPipe);
-    // `swarmctl … | head` ends quietly, as every tool does.
+    // Exit silently if the reader closed the pipe, as in `swarmctl … | head`.
     if is_broken_pipe {
         return ExitCode::SUCCESS;
     }
@@ -199,9 +199,9 @@ mod tests {
         };
         assert_eq!(
             message("two"),
-            "error: invalid value 'two' for '--replicas <N>': want a whole number"
+            "error: invalid value 'two' for '--replicas <N>': expected an integer"
         );
-        assert!(message("99999999999999999999").ends_with("the number is too large"));
+        assert!(message("99999999999999999999").ends_with("number is out of range"));
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
         };
         let actual = message(&["scale", "web=2"]);
         assert!(actual.contains("'swarmctl service scale SERVICE=N'"), "{actual}");
-        assert_eq!(message(&["search"]), "error: 'search' is not built yet");
+        assert_eq!(message(&["search"]), "error: 'search' is not supported yet");
         for args in [&["search"][..], &["leav"], &["swarm", "leaves"]] {
             let actual = message(args);
             assert!(!actual.contains("'leave'") && !actual.contains("tip"), "{actual}");

@@ -1,4 +1,4 @@
-//! `swarmctl events`: what happens on a node and, if it is a manager, in the cluster.
+//! `swarmctl events`: streams node events and, on a manager, cluster events.
 
 use std::time::SystemTime;
 
@@ -50,30 +50,30 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ),
     ("volume", &[]),
 ]);
-/// Bytes of one event. It has all labels of its object, which managers limit to less.
+/// Maximum size of an event in bytes. Events include all labels of an object, which the managers limit to a smaller size.
 const MAX_EVENT_SIZE: usize = 8 << 20;
 
-/// Flags of `events`.
+/// Options for `events`.
 #[derive(Args, Debug)]
 pub struct EventsFlags {
-    /// Only events with this; repeatable
+    /// Filter output based on conditions provided (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// "json" or a Go template such as "{{.Type}} {{.Action}} {{.Actor.ID}}"
+    /// Format output as "json" or using a Go template (e.g., "{{.Type}} {{.Action}} {{.Actor.ID}}")
     #[arg(long, value_name = "TEMPLATE")]
     format: Option<String>,
-    /// Node that tells them, by its name or id; without it, this one
+    /// Name or ID of the node to stream events from (default: this node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Also what happened since a time (2026-01-02T15:04:05Z) or age (10m)
+    /// Show events since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// End at a time, or with what had happened by then
+    /// Stream events until this timestamp or relative time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
 
-/// How an event is shown.
+/// Output format for events.
 enum EventFormat {
     Plain,
     Json,
@@ -81,7 +81,7 @@ enum EventFormat {
 }
 
 impl EventsFlags {
-    /// Shows events as they come.
+    /// Prints events as they arrive.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = match self.format.as_deref() {
             None | Some("") => EventFormat::Plain,
@@ -101,8 +101,8 @@ impl EventsFlags {
         let lines = LinesCodec::new_with_max_length(MAX_EVENT_SIZE);
         let mut lines = FramedRead::new(StreamReader::new(body), lines);
         while let Some(line) = lines.next().await {
-            let line = line.context("the connection to the node was lost")?;
-            let event: Value = serde_json::from_str(&line).context("the event is no JSON")?;
+            let line = line.context("lost connection to the node")?;
+            let event: Value = serde_json::from_str(&line).context("invalid JSON in event")?;
             match &format {
                 EventFormat::Plain => output::line(format_event(&event))?,
                 EventFormat::Json => output::verbatim(event)?,
@@ -113,7 +113,7 @@ impl EventsFlags {
     }
 }
 
-/// `2026-01-02T15:04:05Z container start 3f2a (image=web:1, name=web)`
+/// Formats an event as `2026-01-02T15:04:05Z container start 3f2a (image=web:1, name=web)`.
 fn format_event(event: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let time = event["timeNano"].as_i64().map(swarm_api::time::from_nanos);

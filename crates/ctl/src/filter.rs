@@ -1,5 +1,5 @@
-//! `--filter key=value`: different keys must all match, values of one key are alternatives, labels
-//! must all match.
+//! `--filter key=value` parsing and matching. All keys must match; multiple values of a key are alternatives, except for
+//! labels, which must all match.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -10,39 +10,39 @@ use clap::{Arg, Command};
 use regex::Regex;
 use swarm_api::Filters;
 
-/// A key by which a command filters, and its values if there are few.
+/// Filter key with its allowed values. An empty list allows any value.
 pub type Key = (&'static str, &'static [&'static str]);
 
-/// Words for yes and no.
+/// Allowed values of boolean filters.
 pub const BOOL_VALUES: &[&str] = &["true", "false", "1", "0"];
 
-/// Keys of all commands that remove what nobody needs.
+/// Filter keys of the `prune` commands.
 pub const PRUNE_KEYS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[]), ("until", &[])]);
 
-/// One filter that was given.
+/// Parsed `--filter` argument.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Filter {
     key: String,
     value: String,
 }
 
-/// Reads the filters of a command. Keys and values that there are not are refused with those that there are.
+/// Value parser for a command's filters. Rejects unknown keys and values, listing the allowed alternatives.
 #[derive(Clone, Copy, Debug)]
 pub struct FilterKeys(pub &'static [Key]);
 
 impl FilterKeys {
     fn parse_filter(self, text: &str) -> Result<Filter, String> {
         let Some((key, value)) = text.split_once('=') else {
-            return Err(format!("invalid filter '{text}': use key=value"));
+            return Err(format!("invalid filter '{text}': expected key=value"));
         };
         let (key, value) = (key.trim().to_lowercase(), value.trim().to_owned());
         let Some((_, values)) = self.0.iter().find(|(name, _)| *name == key) else {
             let name: Vec<&str> = self.0.iter().map(|(name, _)| *name).collect();
-            return Err(format!("invalid filter '{key}': allowed are {}", name.join(", ")));
+            return Err(format!("invalid filter '{key}': expected one of {}", name.join(", ")));
         };
         if !values.is_empty() && !values.contains(&value.as_str()) {
             let values = values.join(", ");
-            return Err(format!("invalid filter '{key}={value}': allowed are {values}"));
+            return Err(format!("invalid filter '{key}={value}': expected one of {values}"));
         }
         Ok(Filter { key, value })
     }
@@ -62,7 +62,7 @@ impl TypedValueParser for FilterKeys {
         })
     }
 
-    /// The keys, for the help and for completion.
+    /// Lists the keys for help output and completion.
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(self.0.iter().map(|(key, values)| match values {
             [] => PossibleValue::new(*key),
@@ -86,24 +86,24 @@ impl From<&[Filter]> for FilterSet {
 }
 
 impl FilterSet {
-    /// Values of `key`.
+    /// Returns the values of `key`.
     pub fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether there is no filter for `key`, or one of its values passes `test`.
+    /// Returns whether `key` is not filtered or any of its values satisfies `test`.
     pub fn allows(&self, key: &str, test: impl Fn(&str) -> bool) -> bool {
         let values = self.values(key);
         values.is_empty() || values.iter().any(|v| test(v))
     }
 
-    /// The same for values that are regular expressions, which need not cover the whole text.
+    /// Like [`Self::allows`], but compares `text` to each value literally and as an unanchored regular expression.
     pub fn matches(&self, key: &str, text: &str) -> bool {
         let is_match = |pattern: &str| Regex::new(pattern).is_ok_and(|regex| regex.is_match(text));
         self.allows(key, |value| value == text || is_match(value))
     }
 
-    /// Whether all `label=k` and `label=k=v` of `key` match.
+    /// Returns whether `labels` satisfies every `k` and `k=v` value of `key`.
     pub fn labels_match(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
         self.values(key).iter().all(|filter| {
             let (name, value) = match filter.split_once('=') {
@@ -115,12 +115,12 @@ impl FilterSet {
         })
     }
 
-    /// The filters as Docker's API takes them.
+    /// Returns the filters in Docker API format.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!(self.0)
     }
 
-    /// The filters that the manager applies: ids and names, by prefix.
+    /// Returns the filters that the manager evaluates: ID and name prefixes.
     pub fn request(&self) -> Option<Filters> {
         let filters = Filters {
             ids: self.values("id").to_vec(),
@@ -145,7 +145,7 @@ pub mod tests {
         ("role", &["manager", "worker"]),
     ]);
 
-    /// What `--filter` makes of these.
+    /// Parses `--filter` values into a set.
     pub fn set(flags: &[&str]) -> FilterSet {
         let filters: Vec<Filter> =
             flags.iter().map(|flag| KEYS.parse_filter(flag).unwrap()).collect();
@@ -174,7 +174,7 @@ pub mod tests {
         assert!(
             set(&["name=e"]).matches("name", "web") && !set(&["name=^e"]).matches("name", "web")
         );
-        // No pattern, but a name.
+        // An invalid regular expression still matches literally.
         assert!(set(&["name=a(b"]).matches("name", "a(b"));
     }
 
@@ -183,11 +183,11 @@ pub mod tests {
         let error = |text: &str| {
             FilterKeys(&[("id", &[]), ("dangling", BOOL_VALUES)]).parse_filter(text).unwrap_err()
         };
-        assert_eq!(error("x=1"), "invalid filter 'x': allowed are id, dangling");
+        assert_eq!(error("x=1"), "invalid filter 'x': expected one of id, dangling");
         assert_eq!(
             error("dangling=no"),
-            "invalid filter 'dangling=no': allowed are true, false, 1, 0"
+            "invalid filter 'dangling=no': expected one of true, false, 1, 0"
         );
-        assert_eq!(error("id"), "invalid filter 'id': use key=value");
+        assert_eq!(error("id"), "invalid filter 'id': expected key=value");
     }
 }

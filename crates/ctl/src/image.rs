@@ -1,5 +1,4 @@
-//! Commands on images, of the connected node or of another one. They speak with the node's engine, in Docker's API
-//! ([`crate::engine`]).
+//! `swarmctl image`: manages images on the connected node or another node, through the Docker API ([`crate::engine`]).
 
 mod build;
 mod history;
@@ -27,10 +26,10 @@ pub use prune::prune;
 pub use tag::tag;
 pub use transfer::{copy, find_source, pull, push};
 
-/// Whose images a command is about.
+/// `--node` option of the image commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
-    /// Node whose images they are, by its name or id; without it, this node
+    /// Name or ID of the node to operate on (default: this node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
@@ -45,7 +44,7 @@ impl NodeFlag {
     }
 }
 
-/// Commands on images.
+/// Subcommands of `image`.
 #[derive(Subcommand, Debug)]
 pub enum ImageCommand {
     /// Build an image from a Dockerfile
@@ -53,39 +52,39 @@ pub enum ImageCommand {
     /// List images
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Pull an image from its registry
+    /// Download an image from a registry
     Pull(pull::PullFlags),
-    /// Push an image to the registry that its name says
+    /// Upload an image to a registry
     Push(push::PushFlags),
-    /// Give an image another name
+    /// Create a tag TARGET that refers to SOURCE
     Tag(tag::TagFlags),
-    /// Remove images
+    /// Remove one or more images
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Remove images that nobody needs
+    /// Remove unused images
     Prune(prune::PruneFlags),
-    /// Show all there is to say of images
+    /// Display detailed information on one or more images
     Inspect(inspect::InspectFlags),
-    /// Show the steps by which an image was made
+    /// Show the history of an image
     History(history::HistoryFlags),
-    /// Write images to an archive
+    /// Save one or more images to a tar archive (streamed to STDOUT by default)
     Save(save::SaveFlags),
-    /// Load images from an archive (docker save, OCI layout)
+    /// Load images from a Docker or OCI tar archive
     Load(load::LoadFlags),
-    /// Make an image from the archive of a root file system
+    /// Import the contents from a tarball to create a filesystem image
     Import(import::ImportFlags),
 }
 
-/// Commands on images under the names that they have in Docker without `image`.
+/// Top-level aliases for image commands, as in Docker.
 #[derive(Subcommand, Debug)]
 pub enum ImageShortcut {
     /// Build an image from a Dockerfile
     Build(Box<build::BuildFlags>),
-    /// List images: 'image ls'
+    /// List images
     Images(ls::LsFlags),
-    /// Pull an image from its registry
+    /// Download an image from a registry
     Pull(pull::PullFlags),
-    /// Push an image to the registry that its name says
+    /// Upload an image to a registry
     Push(push::PushFlags),
     #[command(hide = true)]
     Tag(tag::TagFlags),
@@ -102,7 +101,7 @@ pub enum ImageShortcut {
 }
 
 impl ImageCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Build(flags) => flags.run(client).await,

@@ -1,4 +1,4 @@
-//! Input of commands: data from a file, or from stdin for `-`, and answers to questions.
+//! Command input: files, stdin (`-`) and confirmation prompts.
 
 use std::io::{self, Read};
 
@@ -6,12 +6,12 @@ use anyhow::{Context, Result};
 
 use crate::output;
 
-/// Largest file or input in bytes. What is made of it has lower limits.
+/// Maximum input size in bytes. Individual commands apply lower limits.
 const MAX_INPUT_SIZE: u64 = 8 << 20;
-/// Folders with the open files of this process.
+/// Path prefixes that refer to this process's open file descriptors.
 const FD_PREFIXES: [&str; 3] = ["/dev/fd/", "/proc/self/fd/", "/dev/stdin"];
 
-/// Whether the path is a stream, such as `<(command)` of a shell, or a named pipe.
+/// Returns whether the path is a stream, such as a process substitution (`<(command)`) or a named pipe.
 pub fn is_stream(path: &str) -> bool {
     FD_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
         || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
@@ -21,43 +21,45 @@ pub fn is_stream(path: &str) -> bool {
 pub async fn read(file: &str) -> Result<Vec<u8>> {
     let name = file.to_owned();
     tokio::task::spawn_blocking(move || match name.as_str() {
-        "-" => read_limited(std::io::stdin().lock()).context("cannot read stdin"),
+        "-" => read_limited(std::io::stdin().lock()).context("failed to read stdin"),
         path => read_file(path),
     })
     .await?
 }
 
-/// Reads all of a file, pipe or device. Any kind is allowed, because the user named it.
+/// Reads a file, pipe or device to EOF. Any file type is allowed, because the user specified the path.
 pub fn read_file(path: &str) -> Result<Vec<u8>> {
-    std::fs::File::open(path).and_then(read_limited).with_context(|| format!("cannot read {path}"))
+    std::fs::File::open(path)
+        .and_then(read_limited)
+        .with_context(|| format!("failed to read {path}"))
 }
 
-/// Reads all of `path` as text.
+/// Reads `path` as UTF-8 text.
 pub fn read_text(path: &str) -> io::Result<String> {
     let data = std::fs::File::open(path).and_then(read_limited)?;
-    String::from_utf8(data).map_err(|_| io::Error::other("it is not UTF-8 text"))
+    String::from_utf8(data).map_err(|_| io::Error::other("invalid UTF-8"))
 }
 
 fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
     let mut data = Vec::new();
     input.take(MAX_INPUT_SIZE + 1).read_to_end(&mut data)?;
     if data.len() as u64 > MAX_INPUT_SIZE {
-        Err(io::Error::other(format!("it is longer than {MAX_INPUT_SIZE} bytes")))
+        Err(io::Error::other(format!("input exceeds {MAX_INPUT_SIZE} bytes")))
     } else {
         Ok(data)
     }
 }
 
-/// Asks a question on the terminal. Only `y` and `yes` confirm it. Fails if there is nobody to answer.
+/// Prompts for confirmation and returns whether the user entered `y` or `yes`. Fails if stdin is at EOF.
 pub async fn confirm(warning: &str) -> Result<bool> {
     output::diagnostic(format_args!("{warning}. Are you sure you want to continue? [y/N]"));
     let reply = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).map(|_| line)
     });
-    let reply = reply.await?.context("cannot read the answer from stdin")?;
+    let reply = reply.await?.context("failed to read confirmation from stdin")?;
     if reply.is_empty() {
-        anyhow::bail!("nobody answers on stdin: --force does without the question");
+        anyhow::bail!("no confirmation on stdin: use --force to skip the prompt");
     }
     Ok(is_yes(&reply))
 }
@@ -73,7 +75,7 @@ mod tests {
     #[test]
     fn rejects_input_over_size_limit() {
         let error = format!("{:#}", read_file("/dev/zero").unwrap_err());
-        assert_eq!(error, "cannot read /dev/zero: it is longer than 8388608 bytes");
+        assert_eq!(error, "failed to read /dev/zero: input exceeds 8388608 bytes");
     }
 
     #[test]

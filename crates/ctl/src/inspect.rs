@@ -1,4 +1,4 @@
-//! Objects in full, as `inspect` of every noun shows them: JSON or YAML, or a template for each.
+//! Output of the `inspect` commands: JSON, YAML or a per-object template.
 
 use anyhow::{Error, Result};
 use clap::Args;
@@ -9,29 +9,29 @@ use crate::output;
 use crate::output_format::OutputFormat;
 use crate::template::{DataKind, Template};
 
-/// Flags for the form of whole objects.
+/// Output format options for `inspect` commands.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FormatFlags {
-    /// "json" for one line, or a Go template such as "{{.ID}}"
+    /// Format output as single-line "json" or using a Go template (e.g., "{{.ID}}")
     #[arg(short, long, value_name = "TEMPLATE")]
     format: Option<String>,
-    /// Show one document, in this language
-    #[arg(short, long, value_name = "LANGUAGE", conflicts_with = "format")]
+    /// Print the output as a single document in this format
+    #[arg(short, long, value_name = "FORMAT", conflicts_with = "format")]
     output: Option<OutputFormat>,
 }
 
-/// The form that flags ask for.
+/// Output format selected by [`FormatFlags`].
 pub enum InspectFormat {
-    /// One document.
+    /// A single JSON or YAML document.
     Document(OutputFormat),
-    /// JSON in one line.
+    /// Single-line JSON.
     JsonLine,
-    /// A template for each object.
+    /// A template applied to each object.
     Template(Template),
 }
 
 impl FormatFlags {
-    /// The form, if one is asked for.
+    /// Returns the selected format, if any. Fails if the template is invalid.
     pub fn parse(&self) -> Result<Option<InspectFormat>> {
         Ok(match (self.output, self.format.as_deref()) {
             (Some(document), _) => Some(InspectFormat::Document(document)),
@@ -45,7 +45,7 @@ impl FormatFlags {
 }
 
 impl InspectFormat {
-    /// The text of one object that is all there is to show.
+    /// Renders a single object.
     pub fn render(&self, object: &Value) -> Result<String> {
         match self {
             Self::Document(document) => document.render(object),
@@ -62,18 +62,18 @@ impl InspectFormat {
     }
 }
 
-/// Flags for objects that have a readable page.
+/// Output format options for objects that support `--pretty`.
 #[derive(Args, Debug)]
 pub struct PrettyFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Show it for people
+    /// Print the information in a human-friendly format
     #[arg(long, conflicts_with_all = ["format", "output"])]
     pretty: bool,
 }
 
 impl PrettyFlags {
-    /// Prints the objects or their readable pages, then fails if some were not found.
+    /// Prints the objects in the selected format, then fails if `errors` is not empty.
     pub fn print<T>(
         &self,
         objects: &[T],
@@ -91,12 +91,12 @@ impl PrettyFlags {
     }
 }
 
-/// The objects as text.
+/// Renders the objects, as indented JSON by default.
 fn render(objects: &[Value], flags: &FormatFlags) -> Result<String> {
     flags.parse()?.unwrap_or(InspectFormat::Document(OutputFormat::Json)).render_all(objects)
 }
 
-/// Prints the objects, then fails if some were not found.
+/// Prints the objects, then fails if `errors` is not empty.
 pub fn print(objects: &[Value], errors: Vec<Error>, flags: &FormatFlags) -> Result<()> {
     output::raw(render(objects, flags)?.as_bytes())?;
     join_errors(errors)

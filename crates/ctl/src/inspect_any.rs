@@ -1,4 +1,4 @@
-//! `swarmctl inspect`: anything in full, found by its name or id as Docker's command finds it.
+//! `swarmctl inspect`: looks up an object of any type by name or ID, like `docker inspect`.
 
 use anyhow::Result;
 use clap::Args;
@@ -11,7 +11,7 @@ use crate::container::NodeFlag;
 use crate::engine::{ApiError, Engine, has_status, path};
 use crate::inspect::{FormatFlags, print};
 
-/// Kinds of objects in the order in which they are looked for, and where an engine has them.
+/// Object types in lookup order, with their Engine API collection paths.
 const KINDS: [(&str, &str); 9] = [
     (CONTAINER, "containers"),
     ("image", "images"),
@@ -24,28 +24,28 @@ const KINDS: [(&str, &str); 9] = [
     ("config", "configs"),
 ];
 const CONTAINER: &str = "container";
-/// The calls that show containers and images have one more word.
+/// Collections with an inspect endpoint that has a `/json` suffix.
 const JSON_SUFFIX_COLLECTIONS: [&str; 2] = ["containers", "images"];
 
 fn kinds() -> PossibleValuesParser {
     PossibleValuesParser::new(KINDS.map(|(kind, _)| kind))
 }
 
-/// Flags of `inspect`.
+/// Options for `inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
-    /// Only look for objects of this kind
+    /// Only inspect objects of the given type
     #[arg(long = "type", value_name = "KIND", value_parser = kinds())]
     kind: Option<String>,
     #[command(flatten)]
     form: FormatFlags,
-    /// Containers, tasks, images, services, nodes or others
+    /// Names or IDs of containers, tasks, images, services, nodes or other objects
     #[arg(value_name = "OBJECT", required = true)]
     objects: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows all there is to say of the objects.
+    /// Prints low-level information on each object.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut objects, mut errors) = (Vec::new(), Vec::new());
         for name in &self.objects {
@@ -73,7 +73,7 @@ impl InspectFlags {
                 result => return result,
             }
         }
-        // It may be on another node.
+        // The container may be on another node.
         if matches_type(CONTAINER) {
             match NodeFlag::default().find(client, name).await {
                 Err(error) if is_absent(&error) => {}
@@ -85,7 +85,7 @@ impl InspectFlags {
     }
 }
 
-/// Whether there is no such object, or this node knows none of its kind because it is no manager.
+/// Returns whether the object does not exist, or cannot be looked up because this node is not a manager.
 fn is_absent(error: &anyhow::Error) -> bool {
     [StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE]
         .into_iter()

@@ -1,4 +1,4 @@
-//! `swarmctl lab`: many hosts on this machine. The lab crate starts the hosts; this module makes a cluster of them.
+//! `swarmctl lab`: a multi-node test cluster on one machine. The lab crate starts the hosts; this module forms the cluster.
 
 mod cluster;
 mod down;
@@ -15,36 +15,36 @@ use swarm_lab::{Lab, Labs, Step};
 
 use crate::output;
 
-/// Commands on labs.
+/// Subcommands of `lab`.
 #[derive(Subcommand, Debug)]
 pub enum LabCommand {
-    /// Bring hosts up, or more of them, and make one cluster of them
+    /// Create or extend a lab and form a cluster from its hosts
     Up(up::UpFlags),
-    /// List the hosts of labs
+    /// List lab hosts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Print the shell command that points swarmctl at a host
+    /// Print the shell command that connects swarmctl to a host
     Env(env::EnvFlags),
     /// Run a command on a host
     Exec(exec::ExecFlags),
-    /// Kill swarmd on hosts (SIGKILL); their containers go on
+    /// Kill swarmd on one or more hosts (SIGKILL), leaving containers running
     Kill(power::KillFlags),
-    /// Stop swarmd on hosts (SIGTERM); their containers go on
+    /// Stop swarmd on one or more hosts (SIGTERM), leaving containers running
     Stop(power::StopFlags),
-    /// Start swarmd on hosts
+    /// Start swarmd on one or more hosts
     Start(power::StartFlags),
-    /// Pull the network cable of hosts
+    /// Disconnect one or more hosts from the network
     Cut(network::CutFlags),
-    /// Put the cables of hosts back; of all, ending a partition, if none is named
+    /// Reconnect hosts to the network (default: reconnect all and remove any partition)
     Heal(network::HealFlags),
-    /// Split the network: only hosts of one group reach each other
+    /// Partition the network into isolated groups of hosts
     Partition(network::PartitionFlags),
-    /// Remove the lab and all that it made
+    /// Remove a lab and all its resources
     Down(down::DownFlags),
 }
 
 impl LabCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self) -> Result<()> {
         match self {
             Self::Up(flags) => flags.run().await,
@@ -62,7 +62,7 @@ impl LabCommand {
     }
 }
 
-/// Flag that names the lab.
+/// `--name` option of the lab commands.
 #[derive(Args, Clone, Debug)]
 struct NameFlag {
     /// Name of the lab
@@ -71,7 +71,7 @@ struct NameFlag {
 }
 
 impl NameFlag {
-    /// Runs `work` on the lab, in a thread that may block.
+    /// Opens the lab and runs `f` on a blocking thread.
     async fn with_lab<T: Send + 'static>(
         self,
         f: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
@@ -80,12 +80,12 @@ impl NameFlag {
     }
 }
 
-/// Runs `work` in a thread that may block, as labs wait for namespaces and child processes.
+/// Runs `f` on a blocking thread, because lab operations wait for namespaces and child processes.
 async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(f).await?
 }
 
-/// Prints a step of the lab.
+/// Prints a progress step.
 fn print_step(step: Step) {
     output::diagnostic(step);
 }

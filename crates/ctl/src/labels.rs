@@ -1,31 +1,31 @@
-//! `key=value` flags of all commands: labels, options and the like.
+//! Parsing and formatting of `key=value` flags, such as labels and driver options.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use serde_json::Value;
 
-/// `k=v` pairs as a map. A key alone has an empty value, and the last of several counts.
+/// Parses `key=value` pairs. A bare key has an empty value, and the last duplicate takes precedence.
 pub fn parse(flags: &[String]) -> Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for flag in flags {
         let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
         if key.trim().is_empty() {
-            bail!("invalid label \"{flag}\": use key=value");
+            bail!("invalid label \"{flag}\": expected key=value");
         }
         labels.insert(key.to_owned(), value.to_owned());
     }
     Ok(labels)
 }
 
-/// Labels as one text, as `.Labels` in a template: `a=1,b=2`.
+/// Formats labels as `a=1,b=2`, the value of `.Labels` in templates.
 pub fn join(labels: Option<&BTreeMap<String, String>>) -> String {
     let pairs: Vec<String> =
         labels.into_iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
 }
 
-/// The same for labels in JSON.
+/// Like [`join`], for labels in a JSON object.
 pub fn join_json(labels: &Value) -> String {
     let pairs = labels.as_object().into_iter().flatten();
     let pairs = pairs.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()));

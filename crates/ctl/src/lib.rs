@@ -1,7 +1,7 @@
-//! `swarmctl`, the command line of the cluster. Flags become requests, and the answers become tables or JSON.
+//! `swarmctl`, the cluster command-line client. Converts flags to API requests and prints responses as tables or JSON.
 //!
-//! There is one folder per kind of object and one file per command. It keeps nothing but contexts, and leaves
-//! all decisions to the managers.
+//! Each object type has a directory with one file per command. Contexts are the only local state; all decisions are left
+//! to the managers.
 #![forbid(unsafe_code)]
 
 mod age;

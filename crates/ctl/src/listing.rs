@@ -1,4 +1,4 @@
-//! Prints lists of objects: as a table, as ids, as JSON lines, by a template or as one document. Commands supply the rows.
+//! Prints rows as a table, IDs, JSON lines, template output or a single document.
 
 use anyhow::Result;
 use clap::Args;
@@ -10,29 +10,30 @@ use crate::output_format::OutputFormat;
 use crate::table::align;
 use crate::template::{DataKind, Template};
 
-/// Flags for the form of a list that has ids.
+/// Output options for lists of objects with IDs.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ListFlags {
-    /// Only show ids
+    /// Only display IDs
     #[arg(short, long)]
     pub quiet: bool,
     #[command(flatten)]
     pub table: TableFlags,
 }
 
-/// Flags for the form of any list.
+/// Output options shared by all lists.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TableFlags {
-    /// "table", "json", "table TEMPLATE" or a Go template such as "{{.Name}}"; "{{json .}}" shows what there is
+    /// Format output as "table", "json", "table TEMPLATE" or using a Go template (e.g., "{{.Name}}"; "{{json .}}" lists
+    /// the available fields)
     #[arg(long, value_name = "TEMPLATE")]
     pub format: Option<String>,
-    /// Show one document, in this language
-    #[arg(short, long, value_name = "LANGUAGE", conflicts_with = "format")]
+    /// Print the output as a single document in this format
+    #[arg(short, long, value_name = "FORMAT", conflicts_with = "format")]
     pub output: Option<OutputFormat>,
 }
 
 impl TableFlags {
-    /// Whether people read it, who are told more than is in the rows.
+    /// Returns whether the output is the default human-readable table, which may be accompanied by extra text.
     pub fn is_plain(&self) -> bool {
         self.output.is_none() && matches!(self.format.as_deref(), None | Some("" | "table"))
     }
@@ -44,22 +45,21 @@ impl From<TableFlags> for ListFlags {
     }
 }
 
-/// A column: its heading and the row's field in it. Fields that begin with `_` exist in the table
-/// only.
+/// Column heading and row field. Fields that start with `_` appear only in tables.
 pub type Column = (&'static str, &'static str);
 
-/// Rows in their final order.
+/// Sorted rows with their table layout.
 pub struct Listing {
-    /// Columns of the plain table.
+    /// Columns of the default table.
     pub columns: &'static [Column],
-    /// One object of fields per row.
+    /// One JSON object per row.
     pub rows: Vec<Value>,
-    /// What `-q` shows.
+    /// Field printed by `--quiet`.
     pub key: &'static str,
 }
 
 impl Listing {
-    /// The text for `flags`.
+    /// Renders the rows in the format selected by `flags`.
     pub fn render(&self, flags: &ListFlags) -> Result<String> {
         let format = flags.table.format.as_deref().map_or("table", str::trim);
         match format {
@@ -78,12 +78,12 @@ impl Listing {
         }
     }
 
-    /// Shows it on stdout.
+    /// Prints the rows to stdout.
     pub fn print(&self, flags: &ListFlags) -> Result<()> {
         Ok(output::raw(self.render(flags)?.as_bytes())?)
     }
 
-    /// The rows as programs read them.
+    /// Returns the rows without table-only fields.
     pub fn values(&self) -> Vec<Value> {
         self.rows.iter().map(public_fields).collect()
     }
@@ -100,7 +100,7 @@ impl Listing {
         flags.table.output.unwrap_or(OutputFormat::Json).render(&Value::Array(values))
     }
 
-    /// The table with its own columns.
+    /// Renders the table with the default columns.
     fn default_table(&self) -> String {
         let join_cells = |cells: Vec<String>| cells.join("\t");
         let heading = self.columns.iter().map(|(heading, _)| (*heading).to_owned());
@@ -134,14 +134,14 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
     lines.map(|line| line + "\n").collect()
 }
 
-/// The row without what only tables show.
+/// Returns the row without table-only fields.
 fn public_fields(row: &Value) -> Value {
     let Value::Object(fields) = row else { return row.clone() };
     let fields = fields.iter().filter(|(name, _)| !name.starts_with('_'));
     Value::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect::<Map<_, _>>())
 }
 
-/// A cell of the table.
+/// Formats a value as a table cell.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -150,7 +150,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Puts each text on one line, so that a name or message cannot look like another cell or row.
+/// Escapes control characters in all strings, so that a name or message cannot forge cells or rows.
 fn escape_cells(row: &Value) -> Value {
     match row {
         Value::String(text) => Value::String(escape_single_line(text).into_owned()),

@@ -1,6 +1,6 @@
-//! `swarmctl`: reads the command line, runs one command, and prints an error in one line.
+//! Entry point of `swarmctl`.
 //!
-//! The library does the work. This file only handles the process: runtime, streams and exit codes.
+//! Commands are implemented in the library. This file only sets up the runtime and handles standard streams and exit codes.
 #![forbid(unsafe_code)]
 
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ fn main() -> ExitCode {
     if args.get(1).is_some_and(|arg| arg == swarm_ctl::COMPLETE_COMMAND) {
         return match swarm_ctl::complete(&args[2..]) {
             Ok(()) => ExitCode::SUCCESS,
-            // Nobody reads it.
+            // Completion errors are never displayed.
             Err(_) => ExitCode::FAILURE,
         };
     }
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
         Err(error) => return swarm_ctl::error::report(&error.into()),
     };
     let result = runtime.block_on(swarm_ctl::run(cli));
-    // A thread may still be blocked reading stdin; it is not waited for.
+    // Do not wait for a thread that may still be blocked on stdin.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether it is a help text or the version, not an error.
+/// Returns whether `error` represents help or version output rather than a failure.
 fn is_help(error: &clap::Error) -> bool {
     !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
 }

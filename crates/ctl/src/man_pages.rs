@@ -1,4 +1,4 @@
-//! `swarmctl manual`: writes a manual page for each command, generated from its help. They are part of the packages.
+//! `swarmctl manual`: generates a man page for each command from its help text, for inclusion in packages.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -8,29 +8,29 @@ use anyhow::{Context, Result};
 use clap::{Args, Command};
 use clap_mangen::Man;
 
-/// What the first page has besides its commands: examples, variables, files.
+/// Additional sections of the top-level page: examples, environment variables and files.
 const EXTRA_SECTIONS: &[u8] = include_bytes!("man_pages/more.roff");
-/// What the pages belong to.
+/// Manual title in the page header.
 const MANUAL: &str = "swarmctl manual";
 const SOURCE: &str = concat!("swarmctl ", env!("CARGO_PKG_VERSION"));
 
-/// Flags of `manual`.
+/// Options for `manual`.
 #[derive(Args, Debug)]
 pub struct ManualFlags {
-    /// Where the pages go; the folder must exist
+    /// Existing directory to write the pages to
     dir: PathBuf,
 }
 
 impl ManualFlags {
-    /// Writes the pages of the whole command line.
+    /// Writes the man pages for all commands.
     pub fn run(&self, mut command: Command) -> Result<()> {
         command.build();
         write_pages(&command, None, &self.dir)
-            .with_context(|| format!("cannot write manual pages into {}", self.dir.display()))
+            .with_context(|| format!("failed to write man pages to {}", self.dir.display()))
     }
 }
 
-/// Writes the page of a command, which the page `above` names, and those of its own commands.
+/// Writes the pages for `command` and its subcommands. `parent` is the page referenced under SEE ALSO.
 fn write_pages(command: &Command, parent: Option<&str>, dir: &Path) -> io::Result<()> {
     let page = Man::new(command.clone()).source(SOURCE).manual(MANUAL);
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());

@@ -1,5 +1,5 @@
-//! Commands on names that stand for several platforms, as Docker has them. The lists are kept with the images of the connected
-//! node.
+//! `swarmctl manifest`: manages multi-platform manifest lists, as in Docker. Lists are kept in the image store of the
+//! connected node.
 
 mod annotate;
 mod create;
@@ -11,21 +11,21 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-/// Commands on lists of images.
+/// Subcommands of `manifest`.
 #[derive(Subcommand, Debug)]
 pub enum ManifestCommand {
-    /// Say which platform an image of a list is for
+    /// Set the platform of an image in a manifest list
     Annotate(annotate::AnnotateFlags),
-    /// Give images for several platforms one name
+    /// Create a local manifest list from images for multiple platforms
     Create(create::CreateFlags),
-    /// Show what a name stands for, here or in its registry
+    /// Display a local or remote image manifest or manifest list
     Inspect(inspect::InspectFlags),
-    /// Push a list with its images
+    /// Push a manifest list and its images to a registry
     Push(push::PushFlags),
 }
 
 impl ManifestCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Annotate(flags) => flags.run(client).await,

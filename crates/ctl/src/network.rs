@@ -1,4 +1,4 @@
-//! Commands on networks.
+//! `swarmctl network`: manages networks.
 
 mod connect;
 mod create;
@@ -19,37 +19,37 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-/// Commands on networks.
+/// Subcommands of `network`.
 #[derive(Subcommand, Debug)]
 pub enum NetworkCommand {
-    /// Make a network
+    /// Create a network
     Create(Box<create::CreateFlags>),
     /// List networks
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Show networks in detail
+    /// Display detailed information on one or more networks
     Inspect(inspect::InspectFlags),
-    /// Try the ways between nodes: do packets arrive, can they be read on the wire, do forged ones get in
+    /// Verify connectivity, encryption and spoofing protection between nodes
     Verify(verify::VerifyFlags),
-    /// Show how many addresses are used and free, and what a change would take
+    /// Show IP address usage, or estimate the usage after scaling
     Df(df::DfFlags),
-    /// Change labels, or grow the subnets of a network while it is used
+    /// Update the labels or expand the subnets of a network
     Update(update::UpdateFlags),
-    /// Give every node a new key for encrypted networks, which also happens by itself every 12 hours
+    /// Rotate the network encryption keys on all nodes (automatic every 12 hours)
     RotateKeys(rotate_keys::RotateKeysFlags),
-    /// Remove networks
+    /// Remove one or more networks
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Remove all networks that no service uses
+    /// Remove all unused networks
     Prune(prune::PruneFlags),
-    /// Take a running task into one more network, until it ends
+    /// Connect a running task to a network until the task exits
     Connect(connect::ConnectFlags),
-    /// Take a task out of a network to which it was connected
+    /// Disconnect a task from a network
     Disconnect(disconnect::DisconnectFlags),
 }
 
 impl NetworkCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,

@@ -1,4 +1,4 @@
-//! Commands on nodes.
+//! `swarmctl node`: manages nodes.
 
 mod drain;
 mod inspect;
@@ -18,31 +18,31 @@ use crate::retry::Retry;
 
 pub use ls::manager_status;
 
-/// Commands on nodes.
+/// Subcommands of `node`.
 #[derive(Subcommand, Debug)]
 pub enum NodeCommand {
-    /// List nodes
+    /// List nodes in the cluster
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Show nodes in detail
+    /// Display detailed information on one or more nodes
     Inspect(inspect::InspectFlags),
-    /// List the tasks of nodes
+    /// List tasks running on one or more nodes
     Ps(ps::PsFlags),
-    /// Show what nodes use
+    /// Display resource usage statistics of nodes
     Stats(stats::StatsFlags),
-    /// Change a node
+    /// Update a node
     Update(update::UpdateFlags),
-    /// Make nodes managers
+    /// Promote one or more nodes to manager
     Promote(role::PromoteFlags),
-    /// Make nodes workers
+    /// Demote one or more nodes from manager
     Demote(role::DemoteFlags),
-    /// Remove nodes from the cluster
+    /// Remove one or more nodes from the cluster
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }
 
 impl NodeCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Ls(flags) => flags.run(client).await,
@@ -57,7 +57,7 @@ impl NodeCommand {
     }
 }
 
-/// The node that `reference` names; `self` is the connected one.
+/// Fetches a node by name or ID. `self` refers to the connected node.
 async fn find(client: &Client, reference: &str) -> Result<Node> {
     let node = match reference {
         "self" => client.info().await?.node_id,
@@ -67,7 +67,7 @@ async fn find(client: &Client, reference: &str) -> Result<Node> {
     response.node.with_context(|| format!("node {reference} not found"))
 }
 
-/// Changes a node's spec, and tries again if it was changed in the meantime.
+/// Applies `modify` to a node's spec, retrying if the node is updated concurrently.
 pub async fn update_spec(
     client: &Client,
     reference: &str,

@@ -1,11 +1,11 @@
-//! Whole documents for other programs: `--output json` and `--output yaml`.
+//! Machine-readable output: `--output json` and `--output yaml`.
 
 use anyhow::Result;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;
 
-/// The language of a document.
+/// Serialization format for `--output`.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputFormat {
     Json,
@@ -13,7 +13,7 @@ pub enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// The document of a value.
+    /// Serializes `value` in this format.
     pub fn render(self, value: &Value) -> Result<String> {
         match self {
             Self::Json => json(value),
@@ -22,7 +22,7 @@ impl OutputFormat {
     }
 }
 
-/// Indented as Docker does it.
+/// Serializes `value` as JSON indented by four spaces, matching Docker.
 fn json(value: &Value) -> Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");

@@ -1,4 +1,4 @@
-//! Files with keys: only their owner may read them, and they come to their place as a whole, or not at all.
+//! Atomic creation of files and directories that only the owner can read, for storing keys.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -8,42 +8,43 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use tempfile::{NamedTempFile, TempDir};
 
-/// Only its owner may read a key.
+/// File mode for keys: readable and writable by the owner only.
 const PRIVATE_MODE: u32 = 0o600;
 
-/// Files that are being made. They are removed if they are dropped before they are finished.
+/// Temporary directory that is renamed to its destination when complete, and removed if dropped earlier.
 pub struct StagingDir {
     dest: PathBuf,
     temp_dir: TempDir,
 }
 
 impl StagingDir {
-    /// Begins beside `place`, which must be free, or an empty folder.
+    /// Creates a staging directory next to `dest`, which must be absent or an empty directory.
     pub fn new(dest: &Path) -> Result<Self> {
         if dest.exists() && !is_empty_dir(dest) {
-            bail!("{} exists: name another folder with --output", dest.display());
+            bail!("{} already exists: specify another directory with --output", dest.display());
         }
         let parent_dir = match dest.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
         let temp_dir = TempDir::with_prefix_in(".swarmctl-", parent_dir);
-        let temp_dir =
-            temp_dir.with_context(|| format!("make a folder in {}", parent_dir.display()))?;
+        let temp_dir = temp_dir.with_context(|| {
+            format!("failed to create a temporary directory in {}", parent_dir.display())
+        })?;
         Ok(Self { dest: dest.to_owned(), temp_dir })
     }
 
-    /// Puts all in their place.
+    /// Moves the directory to its destination.
     pub fn finish(self) -> Result<()> {
-        // A folder takes the place of an empty one.
+        // `rename` atomically replaces an empty directory.
         let result = fs::rename(self.temp_dir.path(), &self.dest);
-        result.with_context(|| format!("make {}", self.dest.display()))?;
-        // It is not there any more.
+        result.with_context(|| format!("failed to create {}", self.dest.display()))?;
+        // The temporary path no longer exists, so disable its cleanup.
         let _ = self.temp_dir.keep();
         Ok(())
     }
 
-    /// Adds a file.
+    /// Writes a file to the staging directory.
     pub fn write(&self, name: &str, text: &str) -> Result<()> {
         let path = self.temp_dir.path().join(name);
         let write_file = || -> io::Result<()> {
@@ -52,11 +53,11 @@ impl StagingDir {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         };
-        write_file().with_context(|| format!("write {name} of {}", self.dest.display()))
+        write_file().with_context(|| format!("failed to write {name} in {}", self.dest.display()))
     }
 }
 
-/// Writes one file, which must not exist.
+/// Atomically writes a new file. Fails if the file exists.
 pub fn save(path: &Path, data: &[u8]) -> Result<()> {
     let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let write_file = || -> io::Result<()> {
@@ -66,7 +67,7 @@ pub fn save(path: &Path, data: &[u8]) -> Result<()> {
         file.persist_noclobber(path)?;
         Ok(())
     };
-    write_file().with_context(|| format!("write {}", path.display()))
+    write_file().with_context(|| format!("failed to write {}", path.display()))
 }
 
 fn is_empty_dir(path: &Path) -> bool {
@@ -90,8 +91,15 @@ mod tests {
         let mode = fs::metadata(dest.join("key.pem")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let error = StagingDir::new(&dest).err().unwrap().to_string();
-        assert!(error.ends_with("exists: name another folder with --output"), "{error}");
+        assert!(
+            error.ends_with("already exists: specify another directory with --output"),
+            "{error}"
+        );
         drop(StagingDir::new(&dir.path().join("other")).unwrap());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a draft is removed");
+        assert_eq!(
+            fs::read_dir(dir.path()).unwrap().count(),
+            1,
+            "staging directory should be removed"
+        );
     }
 }

@@ -1,7 +1,7 @@
-//! Waits until services run as their specs say. It shows the progress of their tasks and why some do not run, and fails if
-//! an update stops or is rolled back.
+//! Waits for services to converge, displaying task progress and the reasons why tasks are not running. The wait fails if
+//! an update is paused or rolled back.
 //!
-//! [`state`] decides, [`screen`] draws, and this module asks the manager.
+//! This module queries the manager, [`state`] evaluates the responses, and [`screen`] renders the result.
 
 mod deadline;
 mod screen;
@@ -25,9 +25,9 @@ use screen::{Screen, ServiceView};
 use state::{Observation, Progress, ProgressState, Status};
 use watch::ChangeWatcher;
 
-/// Failures of a slot after which the wait ends, because it will probably fail again.
+/// Number of failures in one slot after which the wait is aborted.
 const MAX_FAILURES: usize = 3;
-/// Time without progress after which the wait ends. A download counts as progress.
+/// Time without progress after which the wait is aborted. An image pull is considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A service to wait for.
@@ -35,76 +35,76 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct WaitTarget {
     service_id: String,
     name: String,
-    /// Whether the user asked for a rollback.
+    /// Whether the user requested a rollback.
     rolling_back: bool,
-    /// Whether tasks must also stay up for a while.
+    /// Whether the tasks must remain running for the monitor period.
     verify: bool,
 }
 
 impl WaitTarget {
-    /// Waits until its tasks run as its spec says, and stay up.
+    /// Waits for the tasks to converge and remain stable.
     pub fn converge(service_id: &str, name: &str) -> Self {
         let (service_id, name) = (service_id.to_owned(), name.to_owned());
         WaitTarget { service_id, name, rolling_back: false, verify: true }
     }
 
-    /// Waits until its tasks run. Nothing was changed that could make them fail.
+    /// Waits for the tasks of an unchanged service to be running, without verifying stability.
     pub fn running(service_id: &str, name: &str) -> Self {
         WaitTarget { verify: false, ..Self::converge(service_id, name) }
     }
 
-    /// Waits for a rollback that the user asked for.
+    /// Waits for a user-requested rollback to complete.
     pub fn roll_back(service_id: &str, name: &str) -> Self {
         WaitTarget { rolling_back: true, ..Self::converge(service_id, name) }
     }
 }
 
-/// Flags for the longest wait, which all waiting commands have.
+/// The `--timeout` option shared by all commands that wait for convergence.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq)]
 pub struct TimeoutFlag {
-    /// Longest wait for the tasks to run; 0s is no limit. Without it the wait ends when nothing has moved
-    /// for 5m. It ends earlier when the same task has failed three times
+    /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait times out after 5m
+    /// without progress. It always fails once the same task has failed three times
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
 }
 
-/// Settings of a wait.
+/// Options for [`wait`].
 #[derive(Clone, Copy, Debug)]
 pub struct WaitOptions {
-    /// Whether only errors are shown.
+    /// Whether to suppress progress output.
     quiet: bool,
-    /// Longest wait.
+    /// Maximum total wait time.
     timeout: Option<Duration>,
-    /// Longest time without progress.
+    /// Maximum time without progress.
     stall_timeout: Option<Duration>,
 }
 
 impl TimeoutFlag {
-    /// The settings. With `quiet`, only errors are shown.
+    /// Returns the wait options. `quiet` suppresses progress output.
     pub fn options(self, quiet: bool) -> WaitOptions {
         let stall_timeout = self.timeout.is_none().then_some(STALL_TIMEOUT);
         WaitOptions { quiet, timeout: self.timeout.filter(|limit| !limit.is_zero()), stall_timeout }
     }
 }
 
-/// The state of one goal.
+/// Progress tracking state for one [`WaitTarget`].
 struct TrackedService {
     target: WaitTarget,
     tracker: ProgressState,
     progress: Progress,
-    /// Names of the services that it depends on and still waits for.
+    /// Names of the dependencies that the service is still waiting for.
     dependencies: Vec<String>,
-    /// The last known states of its tasks.
+    /// Most recently observed task states.
     tasks: Vec<TaskSummary>,
-    /// Longest pause that its own settings cause.
+    /// Longest delay expected from the service's configuration.
     expected_delay: Duration,
 }
 
-/// Name, state and message of a task.
+/// ID, state and status message of a task.
 type TaskSummary = (String, TaskState, String);
 
-/// Waits for all `goals`, and fails with the reasons of those that are not reached. Ctrl-C ends only the wait, not the
-/// change.
+/// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts the wait but does not
+/// cancel the operation.
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
     let first = targets.first().map(|g| g.service_id.clone()).unwrap_or_default();
     let result = tokio::select! {
@@ -139,10 +139,12 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
         .collect();
     let mut last_progress = started;
     loop {
-        // The subscription starts before reading, so that no change is missed.
+        // Subscribe before reading so that no change is missed.
         watcher.subscribe().await;
         let progressed = refresh(client, &mut tracked, started.elapsed()).await;
-        if progressed.context("it goes on in the background, but cannot be followed")? {
+        if progressed
+            .context("failed to track progress (the operation continues in the background)")?
+        {
             last_progress = Instant::now();
         }
         fail_dependents(&mut tracked);
@@ -156,7 +158,7 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
         }
         if options.timeout.is_some_and(|limit| started.elapsed() >= limit) {
             let limit = swarm_api::duration::format(options.timeout.unwrap_or_default());
-            return Err(timeout_error(&tracked, &format!("not converged after {limit}")));
+            return Err(timeout_error(&tracked, &format!("failed to converge within {limit}")));
         }
         let expected_delay = tracked.iter().map(|r| r.expected_delay).max().unwrap_or_default();
         if options
@@ -166,7 +168,7 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
             let limit = swarm_api::duration::format(STALL_TIMEOUT.saturating_add(expected_delay));
             return Err(timeout_error(
                 &tracked,
-                &format!("not converged, and nothing has moved for {limit}"),
+                &format!("failed to converge: no progress for {limit}"),
             ));
         }
         let stabilizing =
@@ -176,7 +178,7 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
     finish(&tracked, options.quiet)
 }
 
-/// Reads the services and tasks of all open goals. Returns whether there was any progress.
+/// Refreshes the service and tasks of each unfinished target. Returns whether any progress occurred.
 async fn refresh(
     client: &Client,
     tracked: &mut [TrackedService],
@@ -196,7 +198,7 @@ async fn refresh(
         entry.progress = match call!(client, get_service, request) {
             Ok(GetServiceResponse { service: Some(service), counts }) => {
                 let counts = counts.unwrap_or_default();
-                // The failure that has paused an update may be newer than the list.
+                // The failure that paused the update may be more recent than the task list.
                 let refreshed = match service.is_update_paused() {
                     true => list_current_tasks(client, vec![service.id.clone()]).await?,
                     false => Vec::new(),
@@ -215,9 +217,9 @@ async fn refresh(
                     elapsed,
                 })
             }
-            Ok(_) => bail!("the manager sent no service object"),
+            Ok(_) => bail!("manager response contains no service"),
             Err(error) if is_not_found(&error) => Progress {
-                status: Status::Failed("the service was removed meanwhile".into()),
+                status: Status::Failed("service was removed".into()),
                 ..Progress::default()
             },
             Err(error) => return Err(error),
@@ -236,7 +238,7 @@ fn summary(task: &Task) -> TaskSummary {
     (task.id.clone(), task.state(), message.to_owned())
 }
 
-/// Names of the services that this one waits for at its start or before an update.
+/// Returns the names of the dependencies that block the start or update of the service.
 fn pending_dependencies(service: &Service) -> Vec<String> {
     let depends_on = service.spec.as_ref().map_or(&[][..], |s| &s.depends_on);
     if service.dependencies_met_version == Some(service.spec_version) {
@@ -246,7 +248,7 @@ fn pending_dependencies(service: &Service) -> Vec<String> {
     }
 }
 
-/// Gives up services that depend on one that failed.
+/// Marks services as failed if one of their dependencies has failed.
 fn fail_dependents(tracked: &mut [TrackedService]) {
     let failed: Vec<String> = tracked
         .iter()
@@ -255,7 +257,7 @@ fn fail_dependents(tracked: &mut [TrackedService]) {
         .collect();
     for entry in tracked.iter_mut().filter(|r| !r.progress.status.is_final()) {
         if let Some(name) = entry.dependencies.iter().find(|name| failed.contains(name)) {
-            entry.progress.status = Status::Failed(format!("waits for {name}, which failed"));
+            entry.progress.status = Status::Failed(format!("dependency {name} failed"));
         }
     }
 }
@@ -270,11 +272,11 @@ fn timeout_error(tracked: &[TrackedService], summary: &str) -> anyhow::Error {
             Status::InProgress | Status::Stabilizing { .. } => {
                 let reasons = entry.progress.reasons();
                 let (done, desired) = entry.progress.overall;
-                errors.push(format!("{name}: {done} out of {desired} tasks run{reasons}"));
+                errors.push(format!("{name}: {done} out of {desired} tasks running{reasons}"));
             }
         }
     }
-    anyhow!("{summary}; it goes on in the background:\n{}", errors.join("\n"))
+    anyhow!("{summary} (the operation continues in the background):\n{}", errors.join("\n"))
 }
 
 fn finish(tracked: &[TrackedService], quiet: bool) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Commands on the registry that the cluster runs for itself.
+//! `swarmctl registry`: manages the built-in image registry of the cluster.
 
 mod build_image;
 mod create;
@@ -11,23 +11,23 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-/// Commands on the cluster's own registry.
+/// Subcommands of `swarmctl registry`.
 #[derive(Subcommand, Debug)]
 pub enum RegistryCommand {
-    /// Run a registry that managers push to and all tasks can use
+    /// Create a cluster registry that managers can push to and all tasks can pull from
     Create(create::CreateFlags),
-    /// Show its names, its certificate and its login, for machines that are no nodes
+    /// Display the hostnames, certificate and credentials needed by external clients
     Inspect(inspect::InspectFlags),
-    /// Show the registry
+    /// List the cluster registry
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Remove the registry; the volume with its images stays
+    /// Remove the cluster registry, keeping its image volume
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }
 
 impl RegistryCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,

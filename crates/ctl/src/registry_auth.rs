@@ -1,5 +1,5 @@
-//! Logins at registries: the commands, and the credentials that other commands send with the name of an image. And where the
-//! cluster's own registry is.
+//! Registry authentication: the `login` and `logout` commands, credential lookup for images, and name resolution for the
+//! cluster registry.
 
 pub mod cluster;
 mod credentials;
@@ -18,42 +18,44 @@ use crate::output;
 
 pub use cluster::RegistryRef;
 
-/// Docker Hub, as images name it.
+/// Docker Hub domain in image references.
 const DOCKER_HUB: &str = "docker.io";
-/// Other names of Docker Hub that people log in to.
+/// Alternative Docker Hub hostnames accepted by `login`.
 const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "hub.docker.com"];
 
-/// The credentials that this user has for the registry of `image`.
+/// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     let registry = ImageRef::parse(image)?.domain;
     blocking(move || Credentials::open()?.get(&registry)).await
 }
 
-/// Like [`auth_for`], for images that may be public: a problem with the credentials is only a warning.
+/// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.
 pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
-    // Whoever is asked for the image says what is wrong with its name.
+    // An invalid reference is reported by the request that uses it.
     ImageRef::parse(image).ok()?;
     auth_for(image).await.unwrap_or_else(|error| {
-        output::diagnostic(format_args!("warning: going on without a login: {error:#}"));
+        output::diagnostic(format_args!(
+            "warning: continuing without registry credentials: {error:#}"
+        ));
         None
     })
 }
 
-/// The host of a registry, as images name it, from the address that a user gave to `login`.
+/// Normalizes a `login` server address to the registry host used in image references.
 fn parse_host(server: &str) -> Result<String> {
     let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
     let host = rest.split('/').next().unwrap_or_default();
     if host.is_empty() || DOCKER_HUB_HOSTS.contains(&host) {
         return Ok(DOCKER_HUB.to_owned());
     }
-    // Any image name will do, because only its host is used.
+    // The repository name is a placeholder; only the host is used.
     let image = ImageRef::parse(&format!("{host}/image")).ok().filter(|image| image.domain == host);
     let image =
-        image.with_context(|| format!("invalid registry \"{server}\": want HOST[:PORT]"))?;
+        image.with_context(|| format!("invalid registry \"{server}\": expected HOST[:PORT]"))?;
     Ok(image.domain)
 }
 
-/// Reads files and runs programs in a thread that may block.
+/// Runs blocking work, such as file I/O or a subprocess, on the blocking thread pool.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

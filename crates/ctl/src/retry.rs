@@ -1,5 +1,5 @@
-//! Repeats a change when the object was changed by somebody else: it is read, changed and written again. So no change is
-//! lost, and no command has to be run twice.
+//! Retry policy for read-modify-write updates that conflict with a concurrent writer. Retrying prevents lost updates
+//! without requiring the user to rerun the command.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -9,33 +9,35 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::is_stale;
 
-/// Longest time for the attempts, enough for dozens of concurrent writers.
+/// Total retry time, sufficient for dozens of concurrent writers.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Each pause between two attempts is longer than the one before by this.
+/// Amount by which the delay grows after each attempt.
 const BACKOFF_STEP: Duration = Duration::from_millis(10);
-/// Longest pause, ten times what a manager needs for a change.
+/// Maximum delay, about ten times the latency of a manager write.
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The attempts at one change.
+/// Retry state for one update.
 pub struct Retry {
     started: Instant,
     delay: Duration,
 }
 
 impl Retry {
-    /// Begins before the first attempt.
+    /// Starts the retry timer. Call this before the first attempt.
     pub fn new() -> Self {
         Retry { started: Instant::now(), delay: Duration::ZERO }
     }
 
-    /// Waits before another attempt after `error`, or returns why there is none. `what` names the object, such as `service
-    /// web`.
+    /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout has expired. `object`
+    /// is used in the error message, e.g. `service web`.
     pub async fn backoff(&mut self, error: Error, object: impl Display) -> Result<()> {
         if !is_stale(&error) {
             return Err(error);
         }
         if self.started.elapsed() >= RETRY_TIMEOUT {
-            return Err(anyhow!("others keep changing {object}: run the command again"));
+            return Err(anyhow!(
+                "failed to update {object}: too many concurrent modifications; try again"
+            ));
         }
         sleep(self.delay).await;
         self.delay = (self.delay + BACKOFF_STEP).min(MAX_BACKOFF);
@@ -65,7 +67,10 @@ mod tests {
             }
         };
         assert!(attempts > 100, "{attempts}");
-        assert_eq!(message, "others keep changing service web: run the command again");
+        assert_eq!(
+            message,
+            "failed to update service web: too many concurrent modifications; try again"
+        );
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Commands on secrets.
+//! `swarmctl secret`: manages secrets.
 
 mod create;
 mod inspect;
@@ -10,23 +10,23 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
-/// Commands on secrets.
+/// Subcommands of `swarmctl secret`.
 #[derive(Subcommand, Debug)]
 pub enum SecretCommand {
-    /// Make a secret from a file or stdin
+    /// Create a secret from a file or STDIN
     Create(create::CreateFlags),
     /// List secrets
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Show secrets in detail
+    /// Display detailed information on one or more secrets
     Inspect(inspect::InspectFlags),
-    /// Remove secrets
+    /// Remove one or more secrets
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }
 
 impl SecretCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,

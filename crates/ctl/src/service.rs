@@ -1,4 +1,4 @@
-//! Commands on services.
+//! `swarmctl service`: manages services.
 
 mod create;
 mod flags;
@@ -27,37 +27,37 @@ pub use flags::set_replicas;
 pub use logs::LogsFlags;
 pub use ls::{FILTERS, print as list};
 
-/// Commands on services.
+/// Subcommands of `swarmctl service`.
 #[derive(Subcommand, Debug)]
 pub enum ServiceCommand {
-    /// Make a service
+    /// Create a new service
     Create(Box<create::CreateFlags>),
-    /// List the versions that a service had
+    /// Show the version history of a service
     History(history::HistoryFlags),
-    /// Show services in detail
+    /// Display detailed information on one or more services
     Inspect(inspect::InspectFlags),
-    /// Show what a service or task wrote
+    /// Fetch the logs of a service or task
     Logs(logs::LogsFlags),
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// List the tasks of services
+    /// List the tasks of one or more services
     Ps(ps::PsFlags),
-    /// Remove services
+    /// Remove one or more services
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Go back to the spec before the last update, or to an earlier version
+    /// Revert a service to its previous configuration or an earlier version
     Rollback(rollback::RollbackFlags),
-    /// Change the number of tasks
+    /// Scale one or more replicated services
     Scale(scale::ScaleFlags),
-    /// Show what services use
+    /// Display resource usage statistics for services
     Stats(stats::StatsFlags),
-    /// Change a service
+    /// Update a service
     Update(Box<update::UpdateFlags>),
 }
 
 impl ServiceCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
@@ -75,7 +75,7 @@ impl ServiceCommand {
     }
 }
 
-/// What `service create` with these words would make.
+/// Builds a service spec from `service create` arguments.
 pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
     #[derive(Parser)]
     struct CreateCli {
@@ -86,26 +86,26 @@ pub fn spec_from_args(args: &[&str]) -> Result<ServiceSpec> {
     CreateCli::try_parse_from(args)?.flags.spec()
 }
 
-/// The service that `reference` names.
+/// Looks up a service by name or ID.
 pub async fn find(client: &Client, reference: &str) -> Result<Service> {
     let response = call!(client, get_service, GetServiceRequest { service: reference.to_owned() })?;
     response.service.with_context(|| format!("service {reference} not found"))
 }
 
-/// Whether it is a scheduled job, which is not waited for.
+/// Returns whether the service is a scheduled job. Commands do not wait for scheduled jobs.
 pub fn is_scheduled(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.schedule.is_some())
 }
 
-/// A changed service, and the manager's warnings.
+/// Result of a service update.
 pub struct UpdateResult {
-    /// The service after the change.
+    /// The updated service.
     pub service: Service,
-    /// The manager's warnings.
+    /// Warnings returned by the manager.
     pub warnings: Vec<String>,
 }
 
-/// Changes a service's spec, and tries again if it was changed in the meantime.
+/// Applies `change` to the service spec, retrying on version conflicts.
 pub async fn edit(
     client: &Client,
     reference: &str,
@@ -114,7 +114,7 @@ pub async fn edit(
     edit_with_auth(client, reference, None, change).await
 }
 
-/// Like [`edit`], with credentials for the nodes that pull the image. Without them, the stored ones stay.
+/// Like [`edit`], but also sends registry credentials for image pulls. `None` keeps the stored credentials.
 pub async fn edit_with_auth(
     client: &Client,
     reference: &str,
@@ -135,7 +135,7 @@ pub async fn edit_with_auth(
     }
 }
 
-/// The service, and the request that changes its spec.
+/// Fetches the service and builds the update request that applies `change`.
 async fn prepare_update(
     client: &Client,
     reference: &str,
@@ -153,14 +153,14 @@ async fn prepare_update(
     Ok((service, request))
 }
 
-/// Prints the manager's warnings.
+/// Prints manager warnings to stderr.
 pub fn print_warnings(warnings: &[String]) {
     for warning in warnings {
         output::diagnostic(warning);
     }
 }
 
-/// Splits a command line as a shell would.
+/// Splits a command line using shell quoting rules.
 fn split_command(flag: &str, text: &str) -> Result<Vec<String>> {
     match shlex::split(text) {
         Some(args) => Ok(args),

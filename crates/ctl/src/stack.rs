@@ -1,4 +1,4 @@
-//! Commands on stacks. A stack consists of the services, networks, secrets and configs that have its label.
+//! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
 
 mod build;
 mod config;
@@ -30,33 +30,33 @@ use crate::error::join_errors;
 use crate::input;
 use crate::service::print_warnings;
 
-/// Commands on stacks.
+/// Subcommands of `swarmctl stack`.
 #[derive(Subcommand, Debug)]
 pub enum StackCommand {
-    /// Show the compose files merged, as they are understood
+    /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
-    /// Make or change a stack from compose files
+    /// Deploy a new stack or update an existing stack
     #[command(alias = "up")]
     Deploy(deploy::DeployFlags),
-    /// Show what all services of a stack wrote
+    /// Fetch the logs of all services in the stack
     Logs(logs::LogsFlags),
     /// List stacks
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// List the tasks of a stack
+    /// List the tasks in the stack
     Ps(ps::PsFlags),
-    /// Manage the resource limits for operators
+    /// Manage resource quotas for operators
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Remove stacks
+    /// Remove one or more stacks
     #[command(aliases = ["remove", "down"])]
     Rm(rm::RmFlags),
-    /// List the services of a stack
+    /// List the services in the stack
     Services(services::ServicesFlags),
 }
 
 impl StackCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Config(flags) => flags.run().await,
@@ -79,18 +79,18 @@ fn validate_name(stack: &str) -> Result<()> {
     Ok(())
 }
 
-/// The filter for objects of a stack.
+/// Returns a filter that matches the objects of `stack`.
 fn stack_filter(stack: &str) -> Option<Filters> {
     let labels = BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())]);
     Some(Filters { labels, ..Filters::default() })
 }
 
-/// The stack that an object belongs to.
+/// Returns the name of the stack that `object` belongs to.
 fn stack_name<T: Stored>(object: &T) -> Option<&str> {
     object.labels()?.get(NAMESPACE_LABEL).map(String::as_str)
 }
 
-/// The services of a stack.
+/// Lists the services of `stack`.
 async fn list_stack_services(client: &Client, stack: &str) -> Result<Vec<Service>> {
     let request = ListServicesRequest {
         filters: stack_filter(stack),
@@ -102,7 +102,7 @@ async fn list_stack_services(client: &Client, stack: &str) -> Result<Vec<Service
     Ok(services)
 }
 
-/// Prints the warnings about compose files, or fails because of them if `strict`.
+/// Prints Compose file warnings, or returns them as errors if `strict` is set.
 fn report_warnings(warnings: &[String], strict: bool) -> Result<()> {
     if strict {
         return join_errors(warnings.iter().map(|warning| anyhow!("{warning}")).collect());
@@ -111,14 +111,14 @@ fn report_warnings(warnings: &[String], strict: bool) -> Result<()> {
     Ok(())
 }
 
-/// Reads the names of compose files; `-` and `<(command)` are read as stdin.
+/// Converts Compose file arguments to sources. `-` and `<(command)` are read immediately and treated as stdin.
 async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for file in files {
         sources.push(match file.as_str() {
             path if path == "-" || input::is_stream(path) => {
                 let text = input::read(path).await?;
-                Source::Stdin(String::from_utf8(text).context("stdin is not UTF-8")?)
+                Source::Stdin(String::from_utf8(text).context("stdin is not valid UTF-8")?)
             }
             path => Source::File(PathBuf::from(path)),
         });
@@ -126,7 +126,7 @@ async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-/// The caller's environment, for variables in compose files.
+/// Returns the process environment for Compose variable interpolation.
 fn environment() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))

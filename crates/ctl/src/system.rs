@@ -1,4 +1,4 @@
-//! Commands on what a node keeps: how much it is, and removal of what nobody needs.
+//! `swarmctl system`: disk usage, events and cleanup of unused data on a node.
 
 mod df;
 mod dial_stdio;
@@ -11,43 +11,43 @@ use crate::client::Client;
 use crate::engine::Engine;
 use crate::events::EventsFlags;
 
-/// The node that a command is about.
+/// The `--node` option.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
-    /// Node, by its name or id; without it, this one
+    /// Node name or ID (default: the current node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
 
 impl NodeFlag {
-    /// Its engine.
+    /// Returns an Engine API client for the selected node.
     pub fn engine(&self, client: &Client) -> Engine {
         Engine::new(client, self.node.as_deref())
     }
 }
 
-/// Commands on what a node keeps.
+/// Subcommands of `swarmctl system`.
 #[derive(Subcommand, Debug)]
 pub enum SystemCommand {
-    /// Show how much of the disk images, containers and volumes take
+    /// Show disk usage of images, containers and volumes
     Df(df::DfFlags),
-    /// Show what happens on a node and, if it is a manager, in the cluster
+    /// Get real time events from a node, including cluster events on a manager
     Events(EventsFlags),
-    /// Remove containers, networks and images that nobody needs
+    /// Remove unused containers, networks and images
     Prune(prune::PruneFlags),
-    /// Pass standard input and output on to the daemon: for ssh://
+    /// Proxy the stdio stream to the daemon connection (used for ssh://)
     #[command(hide = true)]
     DialStdio(dial_stdio::DialStdioFlags),
 }
 
 impl SystemCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Df(flags) => flags.run(client).await,
             Self::Events(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,
-            // It speaks no language of its own, so it has no client.
+            // This command proxies raw bytes and runs without a client.
             Self::DialStdio(_) => Ok(()),
         }
     }

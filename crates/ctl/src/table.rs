@@ -1,11 +1,11 @@
-//! Aligns columns as Docker does: at least 10 wide, 3 apart, the last one without padding.
+//! Docker-style column alignment: minimum width 10, 3 spaces of padding, and no padding after the last column.
 
-/// Least width of a column, its padding included.
+/// Minimum column width, including padding.
 const MIN_WIDTH: usize = 10;
-/// Spaces between a column's widest cell and the next column.
+/// Spaces between the widest cell of a column and the next column.
 const PADDING: usize = 3;
 
-/// Aligns lines whose cells are separated by tabs.
+/// Aligns tab-separated lines into columns.
 pub fn align(lines: &[String]) -> String {
     let rows: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect()).collect();
     let mut widths: Vec<usize> = Vec::new();

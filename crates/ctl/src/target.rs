@@ -1,5 +1,5 @@
-//! Which daemon a command goes to: the one that the command line or the environment names, that of the chosen context, or this
-//! host's.
+//! Selects the daemon to connect to from the command line, the environment or the current context, falling back to the
+//! local daemon.
 
 use std::path::{Path, PathBuf};
 
@@ -12,18 +12,18 @@ use crate::context::format::TlsFiles;
 use crate::context::store::{CONTEXT_ENV, ContextStore, DEFAULT};
 use crate::endpoint::{DEFAULT_SOCKET, Endpoint};
 
-/// What the command line says of it.
+/// Global options that select the daemon.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Target {
-    /// Daemon to talk to: unix:///PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST [env: SWARM_HOST]
+    /// Daemon to connect to (unix:///PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST) [env: SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
-    /// Context to use, see 'swarmctl context' [env: SWARM_CONTEXT]
+    /// Name of the context to use to connect to the daemon (see 'swarmctl context') [env: SWARM_CONTEXT]
     #[arg(short, long, value_name = "CONTEXT")]
     context: Option<String>,
 }
 
-/// What decides, the first that is there.
+/// The daemon selection with the highest precedence.
 #[derive(Debug, PartialEq)]
 enum Selection {
     Host(String),
@@ -31,22 +31,22 @@ enum Selection {
 }
 
 impl Target {
-    /// The daemon at `host`, whatever the environment says.
+    /// Selects the daemon at `host`, ignoring the environment.
     pub fn from_host(host: &str) -> Self {
         Self { host: Some(host.to_owned()), context: None }
     }
 
-    /// The words that say the same on another command line.
+    /// Returns the arguments that select the same daemon in another `swarmctl` invocation.
     pub fn to_args(&self) -> Vec<String> {
         let host = self.host.as_ref().map(|host| format!("--host={host}"));
         let context = self.context.as_ref().map(|context| format!("--context={context}"));
         host.into_iter().chain(context).collect()
     }
 
-    /// Finds the daemons.
+    /// Resolves the selection to daemon endpoints and TLS files.
     pub fn resolve(&self) -> Result<Endpoints> {
         let lookup_env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        // Without a home, as for a service of the host, there is none but the default one.
+        // Without a home directory, e.g. in a system service, only the default context exists.
         let current =
             || ContextStore::open().map_or(Ok(DEFAULT.into()), |contexts| contexts.current());
         match self.select(lookup_env, current)? {
@@ -67,11 +67,11 @@ impl Target {
         }
     }
 
-    /// The socket of the daemon, which must be this host's.
+    /// Returns the socket path of the selected daemon. Fails if the daemon is not local.
     pub fn socket(&self) -> Result<PathBuf> {
         match self.resolve()?.endpoints.as_slice() {
             [Endpoint::Unix(path)] => Ok(path.clone()),
-            _ => bail!("this needs the daemon of this host: name it as unix:///PATH"),
+            _ => bail!("this command requires a local daemon: specify it as unix:///PATH"),
         }
     }
 
@@ -90,7 +90,7 @@ impl Target {
             return Ok(Selection::Host(host));
         }
         let current = current()?;
-        // Docker's own daemon may be there, or the one of this cluster by a socket that is not ours.
+        // Ignore a Unix socket in DOCKER_HOST: it is either dockerd or this cluster's Docker API socket, not the control socket.
         let is_remote = |host: &String| host.starts_with("tcp://") || host.starts_with("ssh://");
         let docker_host = lookup_env("DOCKER_HOST").filter(is_remote);
         Ok(match docker_host.filter(|_| current == DEFAULT) {
@@ -106,7 +106,7 @@ fn context_endpoints(name: &str) -> Result<Endpoints> {
     let endpoints = endpoints.collect::<Result<Vec<Endpoint>>>();
     let endpoints = endpoints.with_context(|| format!("context {name}"))?;
     if endpoints.is_empty() {
-        bail!("context {name} names no daemon: remove it, and create or import it again");
+        bail!("context {name} has no hosts: remove it, then create or import it again");
     }
     let files = context.files.as_ref().map(client_files).transpose();
     Ok(Endpoints { endpoints, files: files.with_context(|| format!("context {name}"))? })
@@ -114,7 +114,7 @@ fn context_endpoints(name: &str) -> Result<Endpoints> {
 
 fn read_files(dir: &Path) -> Result<ClientFiles> {
     let files = TlsFiles::read(dir)?;
-    client_files(&files).with_context(|| format!("the files in {}", dir.display()))
+    client_files(&files).with_context(|| format!("invalid TLS files in {}", dir.display()))
 }
 
 fn client_files(files: &TlsFiles) -> Result<ClientFiles> {

@@ -1,4 +1,4 @@
-//! The table of tasks that `service ps`, `node ps` and `stack ps` show, and its filters.
+//! Task table and filters shared by `service ps`, `node ps` and `stack ps`.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use swarm_docker_types::task::{parse_state, state};
 
 pub use swarm_docker_types::display::{capitalize, reason, waiting_reason, without_digest};
 
-/// Characters of an error that fit in the table.
+/// Maximum width of the `ERROR` column in characters.
 const ERROR_WIDTH: usize = 30;
 
 const COLUMNS: &[Column] = &[
@@ -41,7 +41,7 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("name", &[]),
     ("node", &[]),
 ]);
-/// States that tasks can be meant to have, and come to.
+/// Valid values of the `desired-state` filter.
 const STATES: &[&str] = &[
     "new",
     "pending",
@@ -59,23 +59,23 @@ const STATES: &[&str] = &[
     "orphaned",
 ];
 
-/// Flags of every list of tasks.
+/// Options shared by all task listings.
 #[derive(Args, Debug, Default)]
 pub struct TaskFlags {
-    /// Only tasks with this; repeatable
+    /// Filter output based on conditions provided
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Show ids in place of node names
+    /// Do not map IDs to names
     #[arg(long)]
     no_resolve: bool,
-    /// Show ids, images and errors in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
     #[command(flatten)]
     list: ListFlags,
 }
 
-/// Shows the tasks that `request` finds.
+/// Prints the tasks that match `request` and the filters.
 pub async fn print_tasks(
     client: &Client,
     flags: &TaskFlags,
@@ -95,7 +95,7 @@ pub async fn print_tasks(
     Listing { columns: COLUMNS, rows: table.rows(matching), key: "ID" }.print(&flags.list)
 }
 
-/// Hostnames by node id.
+/// Returns a map from node ID to hostname.
 pub fn hostnames(nodes: &[Node]) -> BTreeMap<String, String> {
     nodes.iter().map(|n| (n.id.clone(), n.hostname().to_owned())).collect()
 }
@@ -112,7 +112,7 @@ impl TaskTable<'_> {
         if self.flags.no_resolve { id } else { self.hosts.get(id).map_or(id, String::as_str) }
     }
 
-    /// The task's name: `web.1`, or `web.<node>` for a global service.
+    /// Returns the task name: `web.1`, or `web.<node>` for a global service.
     fn name(&self, task: &Task) -> String {
         task.slot_name()
     }
@@ -131,7 +131,7 @@ impl TaskTable<'_> {
             && filters.labels_match("label", labels)
     }
 
-    /// Rows ordered by name, newest first. Older tasks of a slot are marked.
+    /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as history.
     fn rows(&self, mut tasks: Vec<Task>) -> Vec<Value> {
         tasks.sort_by(|a, b| {
             natural_cmp(&self.name(a), &self.name(b)).then_with(|| newest_first(a, b))
@@ -179,7 +179,7 @@ fn quoted(reason: &str, no_trunc: bool) -> String {
     if reason.is_empty() {
         return String::new();
     }
-    // Each task has one line.
+    // Keep each task on one line.
     let line = reason.replace(['\n', '\t'], " ");
     if no_trunc || line.chars().count() <= ERROR_WIDTH {
         return format!("\"{line}\"");

@@ -1,11 +1,11 @@
-//! Go's templates for `--format`, as Docker's users write them. The crate `gotmpl` reads and runs them. What is here gives it
-//! the objects, the functions that Docker adds, and Docker's way with fields that an object lacks.
+//! Go templates for `--format`, compatible with the Docker CLI. The `gotmpl` crate parses and executes templates; this
+//! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
 //!
-//! - [`blocks`]: whether every block ends.
-//! - [`rewrite`]: has every look-up of a field go through [`field`].
-//! - [`field`]: looks fields up.
-//! - [`functions`]: what Docker adds to Go's functions.
-//! - [`value`]: objects as templates see them.
+//! - [`blocks`]: checks that blocks are balanced.
+//! - [`rewrite`]: routes every field access through [`field`].
+//! - [`field`]: field lookup.
+//! - [`functions`]: Docker's template functions.
+//! - [`value`]: conversion between JSON and template values.
 
 mod blocks;
 mod field;
@@ -21,35 +21,35 @@ use anyhow::{Error, Result, anyhow};
 use gotmpl::{TemplateError, Value};
 use serde_json::Value as Json;
 
-/// What errors call the text of a template.
+/// Template name used in error messages.
 const NAME: &str = "--format";
-/// Turns of all loops for one object: more than any object has parts, and few enough to end soon.
+/// Maximum total loop iterations per object. Exceeds the size of any real object while bounding the run time.
 const MAX_ITERATIONS: u64 = 1_000_000;
-/// Calls of templates by each other for one object. Two calls in one that calls itself would never end.
+/// Maximum number of template calls per object. Bounds the exponential growth of a template that calls itself twice.
 const MAX_CALLS: u64 = 100_000;
-/// Bytes that one object may become: more than anybody reads, and less than a slip in a template could fill.
+/// Maximum output size per object in bytes, which guards against runaway templates.
 const MAX_OUTPUT_BYTES: usize = 64 << 20;
 
-/// What a template is filled in with.
+/// Kind of data that a template is applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataKind {
-    /// A row of a list, which has all its fields. Those that begin with `_` are for tables only.
+    /// A listing row, in which all fields are present. Fields that start with `_` are used only by tables.
     Row,
-    /// An object in full. As JSON it lacks what is empty, but templates may ask for that.
+    /// A complete object. Its JSON omits empty fields, but templates may still access them.
     Object,
 }
 
-/// A template that was read.
+/// A parsed template.
 #[derive(Clone)]
 pub struct Template {
     parsed: gotmpl::Template,
     kind: DataKind,
-    /// Calls of templates since the last object was begun.
+    /// Number of template calls while rendering the current object.
     calls: Arc<AtomicU64>,
 }
 
 impl Template {
-    /// Reads `source`, in which `\t` and `\n` may stand for the characters.
+    /// Parses `source`, expanding the escape sequences `\t` and `\n`.
     pub fn parse(source: &str, kind: DataKind) -> Result<Self> {
         let source = unescape(source);
         blocks::check(&source).map_err(|message| anyhow!("template: {NAME}:{message}"))?;
@@ -74,7 +74,7 @@ impl Template {
         Ok(Self { parsed, kind, calls })
     }
 
-    /// Fills in the template for one object.
+    /// Renders the template for one object.
     pub fn render(&self, object: &Json) -> Result<String> {
         let data = match self.kind {
             DataKind::Row => value::from_row(object),
@@ -84,14 +84,14 @@ impl Template {
         execute(&self.parsed, &data)
     }
 
-    /// The header of a table with this template: every field is its heading, and nothing changes that.
+    /// Renders the table header: each field is replaced by its column heading, and cell formatting functions are ignored.
     pub fn render_header(
         &self,
         heading: impl Fn(&str) -> String + Send + Sync + 'static,
     ) -> Result<String> {
         let last = |args: &[Value]| args.last().map(Value::to_string).unwrap_or_default();
         let field = move |args: &[Value]| Ok(Value::String(heading(&last(args)).into()));
-        // The only fields that are called are labels, which are headed by the last part of their names.
+        // The only callable field is `Label`; its heading is the last component of the label name.
         let label = move |args: &[Value]| {
             let name = last(args);
             let name = name.rsplit('.').next().unwrap_or_default();
@@ -102,11 +102,11 @@ impl Template {
     }
 }
 
-/// Passes on what a template is called with, up to a number of calls.
+/// Returns a function that passes its argument through and fails after [`MAX_CALLS`] calls.
 fn call_counter(calls: Arc<AtomicU64>) -> impl Fn(&[Value]) -> gotmpl::Result<Value> {
     move |args| match calls.fetch_add(1, Ordering::Relaxed) {
         MAX_CALLS.. => {
-            Err(TemplateError::Exec(format!("templates call each other over {MAX_CALLS} times")))
+            Err(TemplateError::Exec(format!("exceeded the maximum of {MAX_CALLS} template calls")))
         }
         _ => Ok(args.first().cloned().unwrap_or(Value::Nil)),
     }
@@ -116,14 +116,14 @@ fn execute(template: &gotmpl::Template, data: &Value) -> Result<String> {
     let mut writer = BoundedWriter(String::new());
     let result = match template.lookup(NAME) {
         Some(_) => template.execute_template_fmt(&mut writer, NAME, data),
-        // It has nothing to fill in.
+        // The template is empty.
         None => template.execute_fmt(&mut writer, data),
     };
     result.map_err(template_error)?;
     Ok(writer.0)
 }
 
-/// A text of limited length.
+/// String writer limited to [`MAX_OUTPUT_BYTES`].
 struct BoundedWriter(String);
 
 impl fmt::Write for BoundedWriter {
@@ -139,13 +139,13 @@ impl fmt::Write for BoundedWriter {
 fn template_error(error: TemplateError) -> Error {
     let text = match error {
         TemplateError::Exec(message) => message,
-        TemplateError::Write => format!("the result is longer than {} MB", MAX_OUTPUT_BYTES >> 20),
+        TemplateError::Write => format!("output exceeds {} MB", MAX_OUTPUT_BYTES >> 20),
         error => error.to_string(),
     };
     anyhow!("template: {}", text.trim_start_matches("template: "))
 }
 
-/// The source with tabs and newlines where its text, not its actions, has `\t` and `\n`.
+/// Expands `\t` and `\n` in the literal text of `source`, leaving actions unchanged.
 fn unescape(source: &str) -> String {
     let expand = |text: &str| text.replace("\\t", "\t").replace("\\n", "\n");
     let (mut out, mut rest) = (String::new(), source);

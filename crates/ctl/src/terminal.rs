@@ -1,4 +1,4 @@
-//! Reads answers from the terminal, or from standard input.
+//! Prompts for input on the terminal or reads it from stdin.
 
 use std::io::{self, BufRead, IsTerminal};
 
@@ -7,7 +7,7 @@ use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 use crate::output;
 
-/// Reads one line without showing it. A prompt is printed if there is a terminal.
+/// Reads a line with echo disabled. The prompt is printed only if stdin is a terminal.
 pub fn prompt_password(prompt: &str) -> Result<String> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
@@ -23,7 +23,7 @@ pub fn prompt_password(prompt: &str) -> Result<String> {
     result
 }
 
-/// Reads one line. A prompt is printed if there is a terminal.
+/// Reads a line. The prompt is printed only if stdin is a terminal.
 pub fn prompt_line(prompt: &str) -> Result<String> {
     if io::stdin().is_terminal() {
         output::diagnostic(prompt);

@@ -1,7 +1,7 @@
-//! `swarmctl top` without a container: the cluster, live on a terminal.
+//! `swarmctl top` without a container argument: a live terminal dashboard for the cluster.
 //!
-//! [`feed`] follows the managers, [`state`] keeps what they tell, [`view`] has what the user has chosen and knows what keys do,
-//! and [`screen`] draws it. Only this module, [`feed`], [`change`] and [`canvas`] have an effect outside.
+//! [`watch`] streams updates from the managers, [`state`] stores them, [`view`] contains the UI state and key bindings,
+//! and [`screen`] renders it. Only this module, [`watch`], [`operation`] and [`canvas`] perform I/O.
 
 mod canvas;
 mod event;
@@ -35,24 +35,24 @@ use self::watch::ClusterWatch;
 use crate::client::{Client, call};
 use crate::{error, output, terminal};
 
-/// News are shown together if they come within this time.
+/// Minimum interval between redraws caused by cluster updates.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);
-/// Ages change by themselves.
+/// Interval of periodic redraws, which refresh relative timestamps.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Exit code of a shell whose last command was ended by Ctrl-C.
+/// Exit code of a shell after its last command was interrupted by Ctrl-C.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// Shows the cluster until the user leaves.
+/// Runs the dashboard until the user quits.
 pub async fn run(client: &Client) -> Result<()> {
     if !stdin().is_terminal() || !output::is_terminal() {
         bail!(
-            "the cluster is shown on a terminal, and there is none: see 'swarmctl node ls' and \
-             'swarmctl service ls', or name a container"
+            "the cluster dashboard requires a terminal: use 'swarmctl node ls' and 'swarmctl \
+             service ls', or specify a container"
         );
     }
-    // Why there is nothing to show is told without a screen.
+    // Report connection errors before entering the alternate screen.
     call!(client, get_cluster, GetClusterRequest {})?;
-    // From now on Ctrl-C ends what this program gives its terminal to, and not this program.
+    // Catch SIGINT so that Ctrl-C interrupts a subprocess instead of the dashboard.
     let _sigint = signal(SignalKind::interrupt())?;
     let top = Top {
         cluster_watch: ClusterWatch::start(client.clone()),
@@ -70,7 +70,7 @@ struct Top {
     cluster_watch: ClusterWatch,
     state: State,
     view: View,
-    /// Those that are being made.
+    /// Operations in progress.
     operations: FuturesUnordered<LocalBoxFuture<'static, Result<String>>>,
     use_color: bool,
 }
@@ -112,7 +112,7 @@ impl Top {
         Ok(self.canvas.draw(|buffer| screen::draw(buffer, view, &ctx, use_color))?)
     }
 
-    /// Does what a key is for. Returns whether this goes on.
+    /// Handles a key press. Returns `false` if the user quit.
     async fn handle_key(&mut self, key: KeyEvent) -> Result<bool> {
         let ctx = ViewContext { state: &self.state, now: now(), width: self.canvas.width()? };
         match self.view.handle_key(key, &ctx) {
@@ -127,20 +127,20 @@ impl Top {
         Ok(true)
     }
 
-    /// Has `swarmctl` do something else on the terminal, and takes it back.
+    /// Suspends the dashboard and runs a `swarmctl` subcommand on the terminal.
     async fn run_subcommand(&mut self, args: &[String]) -> Result<()> {
-        let binary = std::env::current_exe().context("cannot find this program")?;
+        let binary = std::env::current_exe().context("failed to locate the swarmctl binary")?;
         let mut command = Command::new(binary);
         command.args(self.cluster_watch.client().target().to_args()).args(args);
         let subprocess = async {
-            // A task may write nothing for long.
+            // Print a hint, because the task may produce no output for a long time.
             if args.iter().any(|arg| arg == "logs") {
-                output::diagnostic("Ctrl-C goes back");
+                output::diagnostic("Press Ctrl-C to return");
             }
-            let status = command.status().await.context("cannot run swarmctl")?;
-            // What has gone wrong can be read first.
+            let status = command.status().await.context("failed to run swarmctl")?;
+            // Let the user read the error before the screen is redrawn.
             if !matches!(status.code(), None | Some(0 | EXIT_INTERRUPTED)) {
-                spawn_blocking(|| terminal::prompt_line("press Enter to go back")).await??;
+                spawn_blocking(|| terminal::prompt_line("Press Enter to return")).await??;
             }
             Ok::<_, anyhow::Error>(())
         };

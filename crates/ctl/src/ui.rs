@@ -1,6 +1,6 @@
-//! `swarmctl ui`: the web page of the cluster, served on this machine for its user.
+//! `swarmctl ui`: serves the web UI locally for the current user.
 //!
-//! The page asks by the connection that all commands have, so it works wherever they do, and may do what they may.
+//! The UI uses the same daemon connection as other commands, so it works wherever they do and has the same permissions.
 
 mod deploy;
 
@@ -26,34 +26,35 @@ use crate::endpoint::Endpoint;
 use crate::output;
 use crate::target::Target;
 
-/// Nobody else's machine gets there.
+/// Loopback only, so that other machines cannot connect.
 const LISTEN_ADDR: &str = "127.0.0.1";
 
-/// After a connection that could not be taken.
+/// Delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Flags of `ui`.
+/// Options for `ui`.
 #[derive(Args, Debug)]
 pub struct UiFlags {
-    /// Only print the address
+    /// Print the URL without opening a browser
     #[arg(long)]
     no_open: bool,
-    /// Port on this machine; without it, a free one
+    /// Local port to listen on (default: any available port)
     #[arg(short, long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     port: u16,
 }
 
 impl UiFlags {
-    /// Serves the page until Ctrl-C.
+    /// Serves the web UI until interrupted.
     pub async fn run(self, target: &Target) -> Result<()> {
-        // What does not answer now is told here and not in the browser.
+        // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
         call!(client, get_cluster, GetClusterRequest {})?;
         let endpoints = Arc::new(target.resolve()?);
         let name = user_name(&endpoints);
         let daemon = Connection::new(Arc::new(move || connection::open_lazy(endpoints.clone())));
         let listener = TcpListener::bind((LISTEN_ADDR, self.port)).await;
-        let listener = listener.with_context(|| format!("listen on port {}", self.port))?;
+        let listener =
+            listener.with_context(|| format!("failed to listen on port {}", self.port))?;
         let port = listener.local_addr()?.port();
         let hosts = [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
         let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.to_args() });
@@ -67,7 +68,8 @@ impl UiFlags {
             format!("http://{LISTEN_ADDR}:{port}{}", site.login_path(User::new(name, daemon)));
         output::line(&url)?;
         output::diagnostic(
-            "This link lets one browser in, within two minutes. Ctrl-C ends the page.",
+            "This link is valid for one browser and expires in two minutes. Press Ctrl-C to \
+             stop the server.",
         );
         // The file must exist until the browser has read it. Without a browser, the printed link is enough.
         let _redirect = if self.no_open { None } else { open_browser(&url).ok() };
@@ -81,19 +83,19 @@ impl UiFlags {
 async fn serve(site: &Server, listener: &TcpListener) -> Infallible {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
-            // No descriptor is free: the next attempt would fail at once too.
+            // Out of file descriptors; an immediate retry would also fail.
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let site = site.clone();
-        // It ends with this process at the latest.
+        // The task is detached and stops when the process exits.
         tokio::spawn(
             async move { site.serve_connection(stream, Some(peer), Busy::default()).await },
         );
     }
 }
 
-/// What the page calls its user: by whose rights it works.
+/// Returns the user name displayed in the UI: the endpoint that determines its permissions.
 fn user_name(endpoints: &Endpoints) -> String {
     match endpoints.endpoints.first() {
         Some(Endpoint::Unix(_)) | None => "this host".to_owned(),

@@ -1,4 +1,4 @@
-//! What services and nodes use, as cells of tables: now, and over some time.
+//! Formats current and historical resource usage of services and nodes as table cells.
 
 use std::time::SystemTime;
 
@@ -13,43 +13,43 @@ use crate::age::parse_since;
 use crate::client::Client;
 use crate::listing::ListFlags;
 
-/// Characters of a curve.
+/// Width of a sparkline in characters.
 const SPARKLINE_WIDTH: usize = 24;
-/// Heights of a curve.
+/// Sparkline characters, from lowest to highest.
 const SPARKLINE_BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The longest time, in seconds, of which the managers keep one sample. It stands for all of that time.
+/// Longest interval, in seconds, that the managers aggregate into one sample.
 const MAX_SAMPLE_INTERVAL_SECS: i64 = 600;
-/// Seconds after which a sample tells of the past. Nodes measure themselves every five seconds.
+/// Age in seconds at which a sample is no longer current. Nodes sample every five seconds.
 const MAX_SAMPLE_AGE_SECS: i64 = 30;
-/// In the place of a number that nobody knows.
+/// Placeholder for a missing value.
 const UNKNOWN: &str = "--";
 
-/// Flags of every table of usage.
+/// Options shared by the `stats` commands.
 #[derive(Args, Debug)]
 pub struct UsageFlags {
-    /// Also the mean, the most and the course since a time (2026-01-02T15:04:05Z) or age (3h): a day is kept, or as long as
-    /// the cluster has had its present leader
+    /// Also show the mean, maximum and trend since timestamp (e.g. "2026-01-02T15:04:05Z") or relative (e.g. "3h").
+    /// History is retained for one day and is reset when the leader changes
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     #[command(flatten)]
     pub list: ListFlags,
 }
 
-/// What is used, and the time that was asked about.
+/// Usage samples and the requested time range.
 pub struct Usage {
     pub data: GetUsageResponse,
-    /// Seconds since 1970.
+    /// Start of the range as a Unix timestamp in seconds.
     from: Option<i64>,
     until: i64,
 }
 
 impl UsageFlags {
-    /// Whether there are columns for a time.
+    /// Returns whether to show the history columns.
     pub fn has_history(&self) -> bool {
         self.since.is_some()
     }
 
-    /// Asks the managers.
+    /// Fetches usage samples from the managers.
     pub async fn fetch(&self, client: &Client) -> Result<Usage> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
@@ -62,7 +62,7 @@ impl UsageFlags {
             Ok(response) => response.into_inner(),
             Err(status) => return Err(client.explain(status).await),
         };
-        // The leader's clock counts, not this host's.
+        // Use the leader's clock instead of the local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let until = samples.map(seconds).max().unwrap_or(0);
         let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));
@@ -75,7 +75,7 @@ fn seconds(sample: &UsageSample) -> i64 {
 }
 
 impl Usage {
-    /// The cells for the node or service `id` of `all`.
+    /// Returns the table cells for the node or service `id` in `all`.
     pub fn cells(&self, all: &[UsageSeries], id: &str) -> Value {
         let samples =
             all.iter().find(|series| series.id == id).map_or(&[][..], |series| &series.samples);
@@ -110,12 +110,12 @@ impl Usage {
     }
 }
 
-/// Of one CPU: two busy ones are 200 %.
+/// Formats CPU usage as a percentage of one CPU, so two busy CPUs are 200%.
 fn percent(nano_cpus: f64) -> String {
     format!("{:.2}%", nano_cpus / 1e7)
 }
 
-/// A number over some time, in parts of the same length.
+/// A metric over a time range, divided into equal buckets.
 struct Trend {
     buckets: Vec<Option<f64>>,
     max: f64,
@@ -148,7 +148,7 @@ impl Trend {
         Self { buckets: (0..SPARKLINE_WIDTH).map(bucket).collect(), max }
     }
 
-    /// The mean and the most.
+    /// Formats the mean and maximum.
     fn mean_and_max(&self, format: impl Fn(f64) -> String) -> String {
         let values: Vec<f64> = self.buckets.iter().copied().flatten().collect();
         if values.is_empty() {
@@ -184,7 +184,7 @@ mod tests {
         }
     }
 
-    /// The cells of a service with these samples, at the time `until`.
+    /// Returns the cells for a service with `samples` at time `until`.
     fn cells(samples: Vec<UsageSample>, from: Option<i64>, until: i64) -> Value {
         let all = [UsageSeries { id: "web".into(), samples }];
         Usage { data: GetUsageResponse::default(), from, until }.cells(&all, "web")
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn sparkline_has_gaps_only_without_data() {
-        // An hour of which the second half is known: by means of ten minutes, then by samples of one.
+        // Only the second half of the hour has data: ten-minute means, then one-minute samples.
         let means = [2400, 3000].map(|at| sample(at, 10));
         let samples = means.into_iter().chain((51..=60).map(|minute| sample(minute * 60, 80)));
         let row = cells(samples.collect(), Some(0), 3600);

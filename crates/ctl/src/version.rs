@@ -15,7 +15,7 @@ use crate::target::Target;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Flags of `version`.
+/// Options for `version`.
 #[derive(Args, Debug)]
 pub struct VersionFlags {
     #[command(flatten)]
@@ -23,7 +23,7 @@ pub struct VersionFlags {
 }
 
 impl VersionFlags {
-    /// Shows the versions of this program and of the daemon. The first is shown even if no daemon runs.
+    /// Prints the client and daemon versions. The client version is printed even if the daemon is unreachable.
     pub async fn run(self, target: &Target) -> Result<()> {
         let Some(form) = self.form.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
@@ -36,7 +36,7 @@ impl VersionFlags {
         let server = match server_version(target).await {
             Ok(server) => server,
             Err(error) => {
-                output::diagnostic(format_args!("the daemon's version is unknown: {error:#}"));
+                output::diagnostic(format_args!("failed to get daemon version: {error:#}"));
                 Value::Null
             }
         };
@@ -44,7 +44,7 @@ impl VersionFlags {
     }
 }
 
-/// As Docker's API has it.
+/// Fetches the daemon version in Docker Engine API format.
 async fn server_version(target: &Target) -> Result<Value> {
     let client = Client::connect(target).await?;
     Engine::new(&client, None).get(path(&["version"], &[])).await
@@ -55,7 +55,7 @@ fn version_json(server: Value) -> Value {
         "Client": {
             "Platform": { "Name": "swarmctl" },
             "Version": VERSION,
-            // This program speaks the version that the daemon has.
+            // The client always uses the daemon's API version.
             "ApiVersion": server["ApiVersion"].as_str().unwrap_or_default(),
             "Os": OS,
             "Arch": normalize_arch(ARCH),

@@ -1,4 +1,4 @@
-//! Commands on the volumes of the connected node.
+//! `swarmctl volume`: manages the volumes of the connected node.
 
 mod create;
 mod inspect;
@@ -12,25 +12,25 @@ use clap::Subcommand;
 use crate::client::Client;
 use crate::system::NodeFlag;
 
-/// Commands on volumes.
+/// Subcommands of `swarmctl volume`.
 #[derive(Subcommand, Debug)]
 pub enum VolumeCommand {
-    /// Make a volume
+    /// Create a volume
     Create(create::CreateFlags),
-    /// Show volumes in detail
+    /// Display detailed information on one or more volumes
     Inspect(inspect::InspectFlags),
     /// List volumes
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Remove volumes that no container uses
+    /// Remove unused local volumes
     Prune(prune::PruneFlags),
-    /// Remove volumes and what is in them
+    /// Remove one or more volumes and their data
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }
 
 impl VolumeCommand {
-    /// Runs it.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,

@@ -1,4 +1,4 @@
-//! The program as it is started.
+//! Tests that run the `swarmctl` binary.
 
 use std::process::Command;
 

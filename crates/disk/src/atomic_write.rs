@@ -1,8 +1,8 @@
-//! Replaces files as a whole. A reader finds the old file or the new one, also after a power cut, and the new one once the write
-//! has returned.
+//! Atomic file replacement. Readers observe either the old or the new content, even after a power loss, and always the
+//! new content once the write has returned.
 //!
-//! The libraries for this use a random name for each temporary file. Each crash would leave such a file, perhaps with a key in
-//! it. Here the name is fixed, and the next write uses the same file again.
+//! Existing crates use a random name for each temporary file, so every crash would leak a file that may contain a key.
+//! This module uses a fixed name that the next write reuses.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -14,18 +14,20 @@ use std::path::{Path, PathBuf};
 use crate::power_cut::record_step;
 use crate::with_reserve;
 
-/// The steps of a write matter to tests only, which cut the power there.
+/// No-op. Write steps are only recorded by power loss tests.
 #[cfg(not(any(test, feature = "power-cuts")))]
 fn record_step(_path: &Path, _unsynced: Option<&Path>) {}
 
-/// Replaces or creates the file at `path` with this content and these permissions. If the disk is full, a part of the reserve
-/// is used. The folder must exist. Returns the file, open for writing at its end.
+/// Atomically creates or replaces the file at `path` with the specified content and mode. Uses reserved space if the
+/// disk is full. The parent directory must exist.
+///
+/// Returns the file, open for writing and positioned at the end.
 pub fn write_atomic(path: &Path, mode: u32, data: &[u8]) -> io::Result<File> {
     with_reserve(path, || write_atomic_with(path, mode, |file| file.write_all(data)))
 }
 
-/// Does the same as [`save`], but does not wait for the disk: for what a reboot makes useless. A reader finds one of the files
-/// while the machine runs.
+/// Like [`write_atomic`], but does not sync. Intended for data that is obsolete after a reboot: the replacement is only
+/// atomic while the system is running.
 pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()> {
     with_reserve(path, || {
         let (temp, file) = write_temp(path, mode, |file| file.write_all(data))?;
@@ -34,8 +36,8 @@ pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()
     })
 }
 
-/// Does the same as [`save`] with the content that `fill` writes, but without the reserve. Use it within [`spend`] if it must
-/// work on a full disk. After an error, the old file is unchanged.
+/// Like [`write_atomic`], but calls `write` to produce the content and does not use reserved space. Wrap the call in
+/// [`with_reserve`] if it must succeed on a full disk. The old file is unchanged on error.
 pub fn write_atomic_with(
     path: &Path,
     mode: u32,
@@ -50,12 +52,12 @@ pub fn write_atomic_with(
     result.inspect_err(|_| drop(fs::remove_file(&temp)))?;
     record_step(path, None);
     sync_parent_dir(path)?;
-    // Otherwise the next write would wait until the caller closes the file.
+    // Otherwise the next write would block until the caller closes the file.
     file.unlock()?;
     Ok(file)
 }
 
-/// Writes the new content beside the file. The part is locked until it is renamed.
+/// Writes the new content to a temporary file next to `path`, which remains locked until it is renamed.
 fn write_temp(
     path: &Path,
     mode: u32,
@@ -67,13 +69,12 @@ fn write_temp(
         .set_len(0)
         .and_then(|()| file.set_permissions(Permissions::from_mode(mode)))
         .and_then(|()| write(&mut file));
-    // A partial file only takes room.
+    // Remove the partial file to free its disk space.
     result.inspect_err(|_| drop(fs::remove_file(&temp)))?;
     Ok((temp, file))
 }
 
-/// Renames a file or folder, whose content must be synced, so that a power cut does not undo it. Both names must be on the same
-/// file system.
+/// Durably renames a file or directory. The content must already be synced, and both paths must be on the same filesystem.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     record_step(to, None);
@@ -81,14 +82,14 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if from.parent() == to.parent() { Ok(()) } else { sync_parent_dir(from) }
 }
 
-/// The temporary file. A crash may leave it, and the next write uses it again.
+/// Returns the path of the temporary file. A file left by a crash is reused by the next write.
 fn temp_path(path: &Path) -> PathBuf {
     let mut temp = OsString::from(path);
     temp.push(".part");
     temp.into()
 }
 
-/// Opens and locks the temporary file. Other threads and processes that replace the same file wait.
+/// Opens and locks the temporary file, blocking other threads and processes that replace the same file.
 fn open_locked(temp: &Path, mode: u32) -> io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
@@ -96,7 +97,7 @@ fn open_locked(temp: &Path, mode: u32) -> io::Result<File> {
         file.lock()?;
         match fs::metadata(temp) {
             Ok(metadata) if metadata.ino() == file.metadata()?.ino() => return Ok(file),
-            // The previous owner of the lock has renamed or removed the file.
+            // The previous lock holder renamed or removed the file.
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -124,7 +125,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key.pem");
         fs::write(&path, "old").unwrap();
-        fs::write(temp_path(&path), "more than there is to write now").unwrap();
+        fs::write(temp_path(&path), "stale content that is longer than the new content").unwrap();
         write_atomic(&path, 0o600, b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
@@ -160,7 +161,7 @@ mod tests {
                 let path = &path;
                 scope.spawn(move || {
                     for length in 1..20 {
-                        // Kept open, as by those who add to it.
+                        // Keep the file open, like callers that append to it.
                         let _file = write_atomic(path, 0o600, &vec![letter; length * 100]).unwrap();
                         let content = fs::read(path).unwrap();
                         assert!(content.iter().all(|byte| *byte == content[0]), "{content:?}");

@@ -1,11 +1,11 @@
-//! Explains errors about resources that a node has run out of.
+//! Descriptive messages for resource exhaustion errors.
 
 use std::fmt::{self, Display, Formatter};
 use std::io;
 
 use rustix::io::Errno;
 
-/// Displays an error of the kernel. If a resource has run out, the text names it and its limit.
+/// Displays an OS error. For resource exhaustion, the message names the resource and its limit.
 pub struct ErrorDisplay<'a>(pub &'a io::Error);
 
 impl Display for ErrorDisplay<'_> {
@@ -19,14 +19,12 @@ impl Display for ErrorDisplay<'_> {
 
 fn exhaustion_message(error: Errno) -> Option<&'static str> {
     Some(match error {
-        Errno::NOSPC => "no room left on its disk",
-        Errno::DQUOT => "no room left within its quota of the disk",
-        Errno::NOMEM => "this node has no memory left",
-        Errno::MFILE => {
-            "this process has as many files open as it may (its limit is \"ulimit -n\")"
-        }
-        Errno::NFILE => "this node has as many files open as it may (sysctl fs.file-max)",
-        Errno::AGAIN => "this node can start no more processes or threads now (pids)",
+        Errno::NOSPC => "no space left on device",
+        Errno::DQUOT => "disk quota exceeded",
+        Errno::NOMEM => "this node is out of memory",
+        Errno::MFILE => "too many open files in this process (see \"ulimit -n\")",
+        Errno::NFILE => "too many open files on this node (see sysctl fs.file-max)",
+        Errno::AGAIN => "this node has reached its process or thread limit (pids)",
         _ => return None,
     })
 }
@@ -38,7 +36,7 @@ mod tests {
     #[test]
     fn describes_exhaustion_and_preserves_other_errors() {
         let display = |errno: Errno| ErrorDisplay(&errno.into()).to_string();
-        assert_eq!(display(Errno::NOMEM), "this node has no memory left");
+        assert_eq!(display(Errno::NOMEM), "this node is out of memory");
         assert!(display(Errno::MFILE).contains("ulimit -n"));
         assert!(display(Errno::ACCESS).starts_with("Permission denied"));
     }

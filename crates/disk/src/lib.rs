@@ -1,10 +1,10 @@
-//! Writes to a node's disk that survive power cuts and full disks.
+//! Crash-safe file writes and disk pressure handling.
 //!
-//! - How much room a disk has, and from which level on images, logs and new objects are refused.
-//! - A reserve of room for writes that must succeed on a full disk.
-//! - Files that are replaced as a whole.
+//! - Free space measurement, and the pressure levels at which images, logs and new objects are rejected.
+//! - Reserved space for writes that must succeed on a full disk.
+//! - Atomic file replacement.
 //!
-//! The crate refuses nothing itself: callers check the room before they write. All calls block.
+//! This crate does not enforce the levels; callers check for free space before writing. All functions are blocking.
 #![forbid(unsafe_code)]
 
 mod atomic_write;
@@ -25,47 +25,47 @@ pub use reserve::{FILE as RESERVE_FILE, refill, with_reserve, writable_bytes};
 
 const MIB: u64 = 1 << 20;
 
-/// How full a disk is. Later levels are fuller.
+/// Disk pressure level, in increasing order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// There is enough room.
+    /// Enough space is available.
     Normal,
-    /// An administrator should make room.
+    /// Space is low and an administrator should free some.
     Warning,
-    /// New images and lines of logs are refused.
+    /// New images and log lines are rejected.
     Critical,
-    /// Everything new is refused. The rest is for running tasks and for removals.
+    /// All new data is rejected. The remaining space is reserved for running tasks and removals.
     Full,
 }
 
-/// A disk has a level once less than a fraction (one divided by the number) and less than the number of bytes is free. The bytes
-/// matter on large disks, which are not full while they have room for another image.
+/// Thresholds as `(level, divisor, bytes)`. A level is reached when the free space is below both `total / divisor` and
+/// `bytes`. The byte limit prevents a large disk from being reported as full while it can still store another image.
 const THRESHOLDS: [(Level, u64, u64); 3] = [
     (Level::Full, 40, 64 * MIB),
     (Level::Critical, 20, 256 * MIB),
     (Level::Warning, 10, 2048 * MIB),
 ];
 
-/// A disk that can hold fewer further files than this is full. With fewer than twice as many it is short of room.
+/// Number of free inodes below which a disk is full. Below twice this number, the level is critical.
 const MIN_FREE_INODES: u64 = 256;
 
-/// The free room on the disk of a folder.
+/// Free space on the filesystem that contains a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// The folder that was asked about.
+    /// The queried directory.
     pub dir: PathBuf,
-    /// Free bytes, as `df` shows them.
+    /// Available bytes, as reported by `df`.
     pub free: u64,
-    /// The disk's size in bytes.
+    /// Total size in bytes.
     pub total: u64,
-    /// The number of files that can still be created.
+    /// Number of available inodes.
     pub inodes_free: u64,
-    /// The number of files that the disk can hold, or 0 if there is no limit.
+    /// Total number of inodes, or 0 if unlimited.
     pub inodes: u64,
 }
 
 impl DiskSpace {
-    /// The room on the disk of `folder`, which need not exist yet.
+    /// Measures the filesystem that contains `dir`. The directory does not need to exist.
     pub fn measure(dir: &Path) -> io::Result<Self> {
         let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(dir);
         let disk = rustix::fs::statvfs(existing)?;
@@ -78,7 +78,7 @@ impl DiskSpace {
         })
     }
 
-    /// The disk's level.
+    /// Returns the pressure level.
     pub fn level(&self) -> Level {
         self.bytes_level().max(self.inodes_level())
     }
@@ -91,7 +91,7 @@ impl DiskSpace {
     }
 
     fn inodes_level(&self) -> Level {
-        // Some file systems have no limit and report 0 files.
+        // Filesystems without an inode limit report 0 inodes.
         let min_free = MIN_FREE_INODES.min(self.inodes / 40);
         match self.inodes_free {
             _ if self.inodes == 0 => Level::Normal,
@@ -101,7 +101,7 @@ impl DiskSpace {
         }
     }
 
-    /// Fails if the disk has reached `level`, or would with `wanted` more bytes.
+    /// Fails if the disk has reached `level`, or would reach it after writing `required` bytes.
     pub fn check(self, level: Level, required: u64) -> Result<(), InsufficientSpace> {
         let after = Self { free: self.free.saturating_sub(required), ..self.clone() };
         if after.level() < level {
@@ -116,24 +116,24 @@ impl Display for DiskSpace {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let dir = self.dir.display();
         if self.inodes_level() > self.bytes_level() {
-            write!(f, "{} files left on {dir}", self.inodes_free)
+            write!(f, "{} inodes left on {dir}", self.inodes_free)
         } else {
             write!(f, "{} left on {dir}", Bytes(self.free))
         }
     }
 }
 
-/// A write was refused because the disk has too little room.
+/// Error returned when there is not enough disk space for a write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct InsufficientSpace {
-    /// The room on the disk.
+    /// Current free space.
     pub space: DiskSpace,
-    /// The number of bytes to write, or 0 if it is unknown.
+    /// Number of bytes to write, or 0 if unknown.
     pub required: u64,
 }
 
 impl InsufficientSpace {
-    /// The message with a place: `no room on node w1: …`.
+    /// Formats the error with a location, such as `not enough disk space on node w1: …`.
     pub fn with_location(&self, location: &str) -> String {
         self.format_message(&format!(" on {location}"))
     }
@@ -143,7 +143,7 @@ impl InsufficientSpace {
             0 => String::new(),
             bytes => format!(" for {}", Bytes(bytes)),
         };
-        format!("no room{required}{location}: {}", self.space)
+        format!("not enough disk space{required}{location}: {}", self.space)
     }
 }
 
@@ -153,22 +153,23 @@ impl Display for InsufficientSpace {
     }
 }
 
-/// Fails if the disk of `folder` has reached `level`. If the room cannot be determined, it succeeds, and a later write may fail.
+/// Fails if the filesystem of `dir` has reached `level`. Succeeds if the free space cannot be determined, in which case
+/// a later write may fail.
 pub fn check(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
     check_for(dir, level, 0)
 }
 
-/// Does the same as [`check`] for a disk with `wanted` more bytes.
+/// Like [`check`], but accounts for writing `required` more bytes.
 pub fn check_for(dir: &Path, level: Level, required: u64) -> Result<(), InsufficientSpace> {
     DiskSpace::measure(dir).map_or(Ok(()), |space| space.check(level, required))
 }
 
-/// Whether a write failed because the disk or its quota is full.
+/// Returns whether a write failed because the disk is full or the quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// `120 MB`, in the units that Docker shows.
+/// Displays a size in decimal units like Docker, such as `120 MB`.
 struct Bytes(u64);
 
 impl Display for Bytes {
@@ -178,7 +179,7 @@ impl Display for Bytes {
             return write!(f, "{} B", self.0);
         };
         match self.0 / size {
-            // The number is rounded down, so that it never shows more than is free.
+            // Round down to avoid overstating the free space.
             whole @ 0..10 => write!(f, "{whole}.{} {unit}", self.0 % size * 10 / size),
             whole => write!(f, "{whole} {unit}"),
         }
@@ -207,7 +208,7 @@ mod tests {
         let files = |inodes_free| DiskSpace { inodes_free, inodes: 100_000, ..space(900, 1000) };
         let levels = [100_000, 400, 100].map(|free| files(free).level());
         assert_eq!(levels, [Level::Normal, Level::Critical, Level::Full]);
-        assert_eq!(files(100).to_string(), "100 files left on /var/lib/swarmd");
+        assert_eq!(files(100).to_string(), "100 inodes left on /var/lib/swarmd");
     }
 
     #[test]
@@ -216,10 +217,10 @@ mod tests {
             space(free, 100_000_000_000).check(Level::Critical, required).unwrap_err()
         };
         let error = check_error(120_400_000, 0);
-        assert_eq!(error.to_string(), "no room: 120 MB left on /var/lib/swarmd");
-        let expected = "no room on node w1: 120 MB left on /var/lib/swarmd";
+        assert_eq!(error.to_string(), "not enough disk space: 120 MB left on /var/lib/swarmd");
+        let expected = "not enough disk space on node w1: 120 MB left on /var/lib/swarmd";
         assert_eq!(error.with_location("node w1"), expected);
-        let expected = "no room for 2.0 GB: 1.9 GB left on /var/lib/swarmd";
+        let expected = "not enough disk space for 2.0 GB: 1.9 GB left on /var/lib/swarmd";
         assert_eq!(check_error(1_900_000_000, 2_000_000_000).to_string(), expected);
         let formatted = [0, 999, 1_250_000, 47_000_000_000].map(|bytes| Bytes(bytes).to_string());
         assert_eq!(formatted, ["0 B", "999 B", "1.2 MB", "47 GB"]);

@@ -1,8 +1,8 @@
-//! Power cuts for tests: records what a disk may hold at each moment of a write.
+//! Power loss simulation for tests: captures the possible disk states at each step of a write.
 //!
-//! [`replace`](crate::replace) and [`rename`](crate::rename) report their steps here. While a test records a folder, each step
-//! copies the folder as a power cut at that moment could leave it: files that are not synced yet are empty or cut off. Only the
-//! feature `power-cuts` compiles this.
+//! [`write_atomic_with`](crate::write_atomic_with) and [`rename`](crate::rename) report their steps to this module.
+//! While a directory is being recorded, each step copies it in the state that a power loss could produce, with unsynced
+//! files empty or truncated. Requires the `power-cuts` feature.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-/// The recordings of all tests that run in this process.
+/// Active recordings of all tests in this process.
 static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
 
 struct Recording {
@@ -20,14 +20,14 @@ struct Recording {
     error: Option<io::Error>,
 }
 
-/// A recording of the writes to one folder.
+/// Records the writes to one directory.
 #[must_use]
 pub struct PowerCutRecorder {
     dir: PathBuf,
 }
 
 impl PowerCutRecorder {
-    /// From now on, each step of a write below `folder` makes a copy of `folder` in `copies`.
+    /// Starts recording. Each step of a write under `dir` creates a copy of `dir` in `output_dir`.
     pub fn record(dir: &Path, output_dir: &Path) -> Self {
         let (dir, output_dir) = (dir.to_owned(), output_dir.to_owned());
         let recording = Recording { dir: dir.clone(), output_dir, states: Vec::new(), error: None };
@@ -35,7 +35,7 @@ impl PowerCutRecorder {
         Self { dir }
     }
 
-    /// Ends the recording. Returns the paths of the copies in the order of the steps.
+    /// Stops recording and returns the paths of the copies in step order.
     pub fn finish(self) -> io::Result<Vec<PathBuf>> {
         let mut recordings = RECORDINGS.lock();
         let index = recordings.iter().position(|recording| recording.dir == self.dir);
@@ -45,7 +45,7 @@ impl PowerCutRecorder {
     }
 }
 
-/// Reports a step of a write to `path`. A power cut would lose the content of `unsynced`.
+/// Records a step of a write to `path`. `unsynced` is the file that a power loss would truncate.
 pub(crate) fn record_step(path: &Path, unsynced: Option<&Path>) {
     let mut recordings = RECORDINGS.lock();
     for recording in recordings.iter_mut().filter(|recording| path.starts_with(&recording.dir)) {
@@ -89,7 +89,7 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
             Ok(())
         };
         match copied {
-            // Another thread has removed it meanwhile.
+            // Another thread removed the entry concurrently.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             other => other?,
         }

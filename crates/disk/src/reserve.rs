@@ -1,7 +1,7 @@
-//! A file that reserves room on the disk. Writes that must succeed on a full disk shorten it step by step. It gets its full
-//! length again once the disk has room.
+//! Reserve file that preallocates disk space. Writes that must succeed on a full disk shrink it in steps, and it is
+//! restored once space is available again.
 //!
-//! The file's length is its only state, so all processes of the node can use it.
+//! The file length is the only state, so all processes on the node can share the reserve.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,22 +12,22 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::{DiskSpace, Level, MIB, is_full};
 
-/// Name of the file.
+/// File name of the reserve.
 pub const FILE: &str = "reserve";
 
-/// The reserve takes this fraction of the disk (one divided by the number), but at most [`MOST`].
+/// The reserve size is the disk size divided by this value, capped at [`MAX_SIZE`].
 const SIZE_DIVISOR: u64 = 64;
-/// Enough for thousands of records and keys.
+/// Maximum reserve size in bytes, enough for thousands of records and keys.
 const MAX_SIZE: u64 = 32 * MIB;
-/// The number of steps in which the reserve is used up.
+/// Number of steps in which the reserve is released.
 const RELEASE_STEPS: u64 = 8;
 
-/// Restores the reserve in `folder` if the disk has enough room.
+/// Restores the reserve in `dir` to its full size if enough disk space is available.
 pub fn refill(dir: &Path) -> io::Result<()> {
     let space = DiskSpace::measure(dir)?;
     let target = (space.total / SIZE_DIVISOR).min(MAX_SIZE);
     let path = dir.join(FILE);
-    // A copied file may be sparse: then it has the length but no room.
+    // A copied file may be sparse, so its length can exceed its allocated size.
     let allocated = path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
     if allocated >= target
         || space.level() >= Level::Critical
@@ -37,11 +37,11 @@ pub fn refill(dir: &Path) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
     let result = match fallocate(&file, FallocateFlags::empty(), allocated, target - allocated) {
-        // Some file systems cannot reserve room, but written zeros take room as well.
+        // The filesystem does not support `fallocate`; allocate by writing zeros instead.
         Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, target - allocated),
         result => result.map_err(io::Error::from),
     };
-    // A failed attempt may have changed the length without reserving room.
+    // A failed attempt may have extended the file without allocating space.
     result.inspect_err(|_| drop(file.set_len(allocated)))
 }
 
@@ -55,8 +55,8 @@ fn write_zeros(file: &mut File, mut bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Calls `write`, which creates or replaces a file near `path`. If the disk is full, it shortens the reserve and tries again
-/// until the reserve is used up.
+/// Calls `write`, which creates or replaces a file on the same filesystem as `path`. If the disk is full, shrinks the
+/// reserve and retries until the reserve is exhausted.
 pub fn with_reserve<T>(path: &Path, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match write() {
@@ -69,15 +69,15 @@ pub fn with_reserve<T>(path: &Path, mut write: impl FnMut() -> io::Result<T>) ->
     }
 }
 
-/// The number of bytes that can be written near `path` with the help of the reserve.
+/// Returns the number of bytes that can be written at `path`, including reserved space.
 pub fn writable_bytes(path: &Path) -> io::Result<u64> {
     let reserve = find_reserve(path).and_then(|reserve| reserve.metadata().ok());
     Ok(DiskSpace::measure(path)?.free.saturating_add(reserve.map_or(0, |file| file.len())))
 }
 
-/// Finds the nearest reserve in the folders above `path` on the same disk.
+/// Finds the nearest reserve file in the ancestors of `path` on the same filesystem.
 fn find_reserve(path: &Path) -> Option<PathBuf> {
-    // A relative path may have no existing folder above it but the current one.
+    // For a relative path, the current directory may be the only existing ancestor.
     let existing =
         path.ancestors().chain([Path::new(".")]).find_map(|path| path.canonicalize().ok())?;
     let reserves = existing.ancestors().map(|dir| dir.join(FILE));
@@ -87,7 +87,7 @@ fn find_reserve(path: &Path) -> Option<PathBuf> {
     nearest.map(|(_, path)| path)
 }
 
-/// Shortens the reserve by one step. Returns whether there was anything left.
+/// Shrinks the reserve by one step. Returns `false` if it was already empty.
 fn release_step(reserve: &Path) -> io::Result<bool> {
     let file = OpenOptions::new().write(true).open(reserve)?;
     let length = file.metadata()?.len();
@@ -109,7 +109,10 @@ mod tests {
         let (reserve, subdir) = (dir.path().join(FILE), dir.path().join("a/b"));
         refill(dir.path()).unwrap();
         let full = reserve.metadata().unwrap();
-        assert!(full.len() > 0 && full.blocks() * 512 >= full.len(), "it is really allocated");
+        assert!(
+            full.len() > 0 && full.blocks() * 512 >= full.len(),
+            "reserve should not be sparse"
+        );
         fs::create_dir_all(&subdir).unwrap();
         let mut failures = 2;
         let write = || match failures {
@@ -137,6 +140,10 @@ mod tests {
         with_reserve(dir.path(), denied).unwrap_err();
         assert_eq!(dir.path().join(FILE).metadata().unwrap().len(), before);
         with_reserve(dir.path(), full).unwrap_err();
-        assert_eq!(dir.path().join(FILE).metadata().unwrap().len(), 0, "all of it was tried");
+        assert_eq!(
+            dir.path().join(FILE).metadata().unwrap().len(),
+            0,
+            "reserve should be exhausted"
+        );
     }
 }

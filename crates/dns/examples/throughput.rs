@@ -1,6 +1,5 @@
-//! Measures how many answers a second the resolver gives on one processor, while `dnsperf` sends queries on another one.
-//! Measures NSD in the same way if it is installed. Prints a line for each figure for `cargo xtask bench net`: its name, unit
-//! and values, separated by tabs.
+//! Benchmarks single-core resolver throughput, with `dnsperf` generating load on a second core. Also benchmarks NSD if
+//! it is installed. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`.
 
 #[path = "peer/nsd.rs"]
 mod nsd;
@@ -25,7 +24,7 @@ type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const ROUNDS: usize = 5;
 const SECONDS: f64 = 2.0;
-/// Number of services on one network, as in a large cluster.
+/// Number of services per network, representative of a large cluster.
 const SERVICES: u16 = 1000;
 const TASKS: u8 = 3;
 const SERVER_CPU: usize = 0;
@@ -40,7 +39,7 @@ fn main() -> BenchResult<()> {
     let shutdown = cancel.clone();
     let server_thread = thread::spawn(move || run(udp, tcp, shutdown));
     pin_to_cpu(SERVER_CPU)?;
-    // NSD knows no networks, so it gets the names with and without a network.
+    // NSD has no concept of networks, so register both the qualified and the unqualified names.
     let records = records().into_iter();
     let records =
         records.flat_map(|(name, address)| [(format!("{name}.back"), address), (name, address)]);
@@ -52,8 +51,8 @@ fn main() -> BenchResult<()> {
     type QueryFn = fn(u16) -> String;
     let kinds: [(&str, QueryFn); 3] = [
         ("services", |n| format!("service-{n} A\n")),
-        ("tasks of services", |n| format!("tasks.service-{n}.back A\n")),
-        ("names without IPv6 address", |n| format!("service-{n} AAAA\n")),
+        ("service tasks", |n| format!("tasks.service-{n}.back A\n")),
+        ("empty AAAA responses", |n| format!("service-{n} AAAA\n")),
     ];
     for (kind, make_query) in kinds {
         fs::write(&query_file, (0..SERVICES).map(make_query).collect::<String>())?;
@@ -67,20 +66,15 @@ fn main() -> BenchResult<()> {
             }
         }
         let ratios: Vec<f64> = qps.iter().zip(&nsd_qps).map(|(qps, nsd)| qps / nsd).collect();
-        print_metric(&format!("answers on one processor, {kind}"), "1/s", 0, &qps);
-        print_metric(
-            &format!("the same per second that it worked, {kind}"),
-            "1/s",
-            0,
-            &qps_per_cpu,
-        );
+        print_metric(&format!("single-core throughput, {kind}"), "1/s", 0, &qps);
+        print_metric(&format!("throughput per CPU second, {kind}"), "1/s", 0, &qps_per_cpu);
         if nsd_server.is_some() {
-            print_metric(&format!("NSD's answers there, {kind}"), "1/s", 0, &nsd_qps);
-            print_metric(&format!("answers : NSD's, {kind}"), "", 2, &ratios);
+            print_metric(&format!("NSD single-core throughput, {kind}"), "1/s", 0, &nsd_qps);
+            print_metric(&format!("throughput relative to NSD, {kind}"), "", 2, &ratios);
         }
     }
     cancel.cancel();
-    server_thread.join().map_err(|_| "the resolver panicked")?
+    server_thread.join().map_err(|_| "resolver thread panicked")?
 }
 
 fn run(udp: UdpSocket, tcp: TcpListener, shutdown: CancellationToken) -> BenchResult<()> {
@@ -101,7 +95,7 @@ fn zone(name: &str) -> Zone {
     zone
 }
 
-/// The names of services and of their tasks.
+/// Returns the address records for all services and their tasks.
 fn records() -> Vec<(String, Ipv4Addr)> {
     let mut records = vec![];
     for service in 0..SERVICES {
@@ -120,7 +114,8 @@ fn print_metric(name: &str, unit: &str, digits: usize, values: &[f64]) {
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
-/// Measures answers a second, and the processor time of this process meanwhile. Fails if an answer is missing or wrong.
+/// Runs `dnsperf` and returns the queries per second and the CPU time consumed by this process. Fails if any query is
+/// lost or returns an error.
 fn run_dnsperf(server: SocketAddr, query_file: &Path) -> BenchResult<(f64, Duration)> {
     let (address, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("dnsperf");
@@ -133,19 +128,19 @@ fn run_dnsperf(server: SocketAddr, query_file: &Path) -> BenchResult<(f64, Durat
     let value = |key: &str| {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(key));
         line.map(|rest| rest.trim().to_owned())
-            .ok_or_else(|| format!("dnsperf says no {key} {text}"))
+            .ok_or_else(|| format!("missing {key} in dnsperf output: {text}"))
     };
     let codes = value("Response codes:")?;
     if !value("Queries lost:")?.starts_with("0 ")
         || !codes.starts_with("NOERROR")
         || codes.contains(',')
     {
-        return Err(format!("not every question was answered:\n{text}").into());
+        return Err(format!("some queries were lost or failed:\n{text}").into());
     }
     Ok((value("Queries per second:")?.parse()?, cpu_time))
 }
 
-/// Has the calling thread, and the threads that it starts, run on this processor only.
+/// Pins the calling thread, and any threads it spawns, to `cpu`.
 fn pin_to_cpu(cpu: usize) -> nix::Result<()> {
     let mut set = CpuSet::new();
     set.set(cpu)?;

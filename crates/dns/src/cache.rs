@@ -1,8 +1,8 @@
-//! A cache of the replies of upstream servers. They are valid as long as they say (RFC 1035 §3.2.1, and RFC 2308 for names that
-//! do not exist), and shared by the containers of a node that use the same servers.
+//! Cache for upstream DNS responses. Entries expire according to their TTL (RFC 1035 §3.2.1; RFC 2308 for negative
+//! responses) and are shared by all containers on the node that use the same upstream servers.
 //!
-//! It works on the bytes of messages, so a record of any type is returned as it was, except for its time to live. Pure: the
-//! time is passed in.
+//! Responses are stored in wire format, so records of any type are returned unchanged except for the TTL. The caller
+//! provides the current time.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -16,15 +16,16 @@ use parking_lot::Mutex;
 use crate::handler::Transport;
 use crate::message::{HEADER_BYTES, RecordFields, TRUNCATED_BIT, question, records};
 
-/// Most replies. They take some megabytes, and the containers of a node rarely use a thousand names.
+/// Maximum number of entries. Limits memory usage to a few megabytes; the containers on a node rarely query more than a
+/// thousand names.
 const MAX_ENTRIES: usize = 4096;
-/// Size of the largest reply that is cached. Larger ones are rare.
+/// Maximum size of a cached response in bytes. Larger responses are rare.
 const MAX_REPLY_SIZE: usize = 4096;
-/// How long a reply is valid at most, whatever it says.
+/// Maximum lifetime of an entry, regardless of its TTL.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// The key of a reply. The query lacks its id, and its name is in lower case. Everything else counts, as it may influence the
-/// reply.
+/// Cache key. The query is stored without its ID and with a lowercased name. All other bytes are significant because
+/// they may affect the response.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
     upstreams: Arc<[SocketAddr]>,
@@ -35,7 +36,7 @@ struct Key {
 #[derive(Debug)]
 struct Entry {
     reply: Vec<u8>,
-    /// Offsets of the times to live in the reply, which have four bytes each.
+    /// Offsets of the 4-byte TTL fields in `reply`.
     ttls: Vec<usize>,
     inserted_at: Instant,
     expires_at: Instant,
@@ -44,16 +45,16 @@ struct Entry {
 #[derive(Debug, Default)]
 struct Table {
     entries: HashMap<Key, Entry>,
-    /// The keys in the order in which they were added.
+    /// Keys in insertion order.
     order: VecDeque<Key>,
 }
 
-/// The cache. Clones share the replies.
+/// DNS response cache. Clones share the same entries.
 #[derive(Debug, Clone, Default)]
 pub struct Cache(Arc<Mutex<Table>>);
 
 impl Cache {
-    /// The reply of these servers to the query, if there is one that is still valid.
+    /// Returns the cached response for `query` and `upstreams`, unless it has expired.
     pub fn get(
         &self,
         upstreams: &Arc<[SocketAddr]>,
@@ -71,14 +72,14 @@ impl Cache {
             let remaining = read_u32(&reply, *offset)?.saturating_sub(age);
             reply[*offset..*offset + 4].copy_from_slice(&remaining.to_be_bytes());
         }
-        // The reply gets the id and the name of this query: some clients check that the name has the same case.
+        // Copy the ID and the question from the current query. Some clients verify that the case of the name is preserved.
         reply[..2].copy_from_slice(&query[..2]);
         let name = question(query)?;
         reply[HEADER_BYTES..HEADER_BYTES + name.len()].copy_from_slice(name);
         Some(reply)
     }
 
-    /// Adds a reply to the query, if it may be cached.
+    /// Inserts `reply` if it is cacheable.
     pub fn put(
         &self,
         upstreams: &Arc<[SocketAddr]>,
@@ -117,7 +118,7 @@ impl Table {
 }
 
 impl Key {
-    /// None unless the query has one question.
+    /// Returns `None` unless the query contains a question.
     fn new(upstreams: &Arc<[SocketAddr]>, transport: Transport, query: &[u8]) -> Option<Self> {
         let question_len = question(query)?.len();
         let mut query = query.get(2..)?.to_vec();
@@ -131,7 +132,7 @@ fn read_u32(message: &[u8], offset: usize) -> Option<u32> {
     Some(u32::from_be_bytes(message.get(offset..offset + 4)?.try_into().ok()?))
 }
 
-/// The offsets of a reply's times to live, and how long it is valid. None if it must not be cached.
+/// Returns the offsets of the TTL fields and the cache lifetime of a response, or `None` if it is not cacheable.
 fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     let code = reply.get(3)? & 0x0f;
     let is_cacheable = code == ResponseCode::NoError.low() || code == ResponseCode::NXDomain.low();
@@ -144,7 +145,7 @@ fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     let mut negative_ttl: Option<u32> = None;
     for record in records(reply)? {
         let RecordFields { kind, ttl_offset, rdata } = record;
-        // This record has flags in the place of the time to live.
+        // OPT records use the TTL field for flags.
         if kind == u16::from(RecordType::OPT) {
             continue;
         }
@@ -157,7 +158,7 @@ fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     }
     let mut seconds = min_ttl?;
     if !has_answers || code == ResponseCode::NXDomain.low() {
-        // The zone's SOA record says how long the name does not exist.
+        // The SOA minimum field limits the negative caching TTL.
         seconds = seconds.min(negative_ttl?);
     }
     let validity = Duration::from_secs(seconds.into()).min(MAX_AGE);

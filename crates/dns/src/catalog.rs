@@ -1,4 +1,4 @@
-//! The zones of this node by network id. Resolvers read them without a lock, as each change replaces the whole table.
+//! Zones on this node, keyed by network ID. Reads are lock-free because updates replace the entire table.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use crate::zone::{FALLBACK_STACK, Zone};
 
 type Table = HashMap<String, Entry>;
 
-/// The zone of a network, and the names that only containers of one stack have there.
+/// A network's zone and its stack-scoped zones.
 #[derive(Debug, Clone)]
 struct Entry {
     zone: Arc<Zone>,
     stacks: Arc<HashMap<String, Arc<Zone>>>,
 }
 
-/// The zones. Clones share them.
+/// Shared table of zones. Clones refer to the same table.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     table: Arc<ArcSwap<Table>>,
 }
 
 impl Catalog {
-    /// Sets the zone of a network.
+    /// Inserts or replaces the zone for a network.
     pub fn set(&self, network_id: &str, zone: Zone) {
         let scoped = zone.stacks().map(|(stack, scoped)| (stack.clone(), Arc::new(scoped.clone())));
         let entry = Entry { stacks: Arc::new(scoped.collect()), zone: Arc::new(zone) };
@@ -34,7 +34,7 @@ impl Catalog {
         });
     }
 
-    /// Removes the zone of a network, if there is one.
+    /// Removes the zone for a network, if present.
     pub fn remove(&self, network_id: &str) {
         self.table.rcu(|table| {
             let mut table = Table::clone(table);
@@ -43,14 +43,14 @@ impl Catalog {
         });
     }
 
-    /// The zones of these networks, in this order. Networks without a zone are left out.
+    /// Returns the zones for `network_ids` in order, skipping networks without a zone.
     pub fn zones(&self, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         network_ids.iter().filter_map(|id| Some(table.get(id)?.zone.clone())).collect()
     }
 
-    /// The zones for a container of `stack` in these networks. The names of its own stack come before all others, and
-    /// fallback names after them.
+    /// Returns the zones visible to a container in `stack`, in lookup order: stack-scoped zones, network zones, then
+    /// fallback zones.
     pub fn visible_zones(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         let entries = || network_ids.iter().filter_map(|id| table.get(id));
@@ -59,12 +59,12 @@ impl Catalog {
         scoped.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
     }
 
-    /// Ids of the networks that have a zone.
+    /// Returns the IDs of all networks that have a zone.
     pub fn networks(&self) -> Vec<String> {
         self.table.load().keys().cloned().collect()
     }
 
-    /// Whether each of these networks has a zone.
+    /// Returns whether every network in `network_ids` has a zone.
     pub fn has_all(&self, network_ids: &[String]) -> bool {
         let table = self.table.load();
         network_ids.iter().all(|id| table.contains_key(id))

@@ -1,7 +1,6 @@
-//! The agent's connection to `swarmd-dns`. It carries one request and one answer at a time, with files if the request has any.
+//! Client used by the agent to control `swarmd-dns`. Requests are synchronous and may carry file descriptors.
 //!
-//! The process closes all connections when the sockets of a container have failed. The agent then connects again and asks for the
-//! status.
+//! The server closes all control connections when a container's sockets fail. The agent then reconnects and requests the status.
 
 use std::io;
 use std::net::Shutdown;
@@ -12,22 +11,22 @@ use std::time::Duration;
 
 use crate::protocol::{Request, Response};
 
-/// How long an answer may take.
+/// Response timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to the process.
+/// Control connection to the DNS server.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
 }
 
 impl Client {
-    /// Connects to the process whose socket is at `path`.
+    /// Connects to the control socket at `path`.
     pub fn connect(path: &Path) -> io::Result<Self> {
         Ok(Self { stream: swarm_supervisor::connect(path, RESPONSE_TIMEOUT)? })
     }
 
-    /// Sends a request and waits for the answer. A request that is refused is an error.
+    /// Sends a request and waits for the response. Returns an error if the server rejects the request.
     pub fn call(
         &mut self,
         request: &Request,
@@ -41,19 +40,19 @@ impl Client {
         }
     }
 
-    /// A copy of the connection, by which another thread can wait for its end or close it.
+    /// Duplicates the connection so that another thread can wait on it or close it.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self { stream: self.stream.try_clone()? })
     }
 
-    /// Waits until either side closes the connection.
+    /// Blocks until either side closes the connection.
     pub fn wait_closed(&mut self) {
         swarm_supervisor::wait_closed(&mut self.stream);
     }
 
-    /// Closes the connection and its copies.
+    /// Shuts down the connection, including all duplicates.
     pub fn close(&self) {
-        // This fails only if the connection is closed already.
+        // Fails only if the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 }

@@ -1,8 +1,7 @@
-//! Forwards queries to upstream servers, one after the other, by the transport by which they came. Servers that do not answer a
-//! datagram are also tried by TCP. Except for their ids, queries and replies are passed on unchanged, so all record types and
-//! extensions work.
+//! Forwards queries to upstream servers in order, using the same transport as the client. Servers that do not respond
+//! over UDP are retried over TCP. Only the message ID is rewritten, so all record types and extensions are supported.
 //!
-//! The sockets are in the host's network namespace, not in the container's.
+//! Upstream sockets are opened in the host's network namespace, not the container's.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,20 +16,20 @@ use tokio::time::{Instant, timeout_at};
 use crate::handler::{Transport, error_response, truncate};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
 
-/// Time after which the next server is tried as well. The first answer counts.
+/// Delay before the next server is queried in parallel. The first response is used.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(1200);
 
-/// How long all servers may take together. The C library of a client waits for five seconds.
+/// Overall timeout across all servers. Shorter than the five-second timeout of the libc resolver.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
 
-/// Most servers that are tried for a query, as many as `/etc/resolv.conf` may have.
+/// Maximum number of servers tried per query. Matches the `/etc/resolv.conf` limit.
 const MAX_UPSTREAMS: usize = 3;
 
-/// Size of the largest datagram.
+/// Maximum datagram size in bytes.
 const MAX_DATAGRAM: usize = 65_535;
 
-/// Forwards a query. Returns the first reply that is no failure, or else the last failure, or `SERVFAIL` if no server has
-/// replied. None if the query has no complete header.
+/// Forwards a query and returns the first successful response. Falls back to the last error response, or to `SERVFAIL`
+/// if no server responded. Returns `None` if the query header is incomplete.
 pub async fn forward(
     query: &[u8],
     transport: Transport,
@@ -58,10 +57,10 @@ pub async fn forward(
                 None
             }
             Ok(Some(Ok((server, Err(error))))) => {
-                tracing::debug!(upstream = %server.0, %error, "an upstream server has failed");
+                tracing::debug!(upstream = %server.0, %error, "upstream DNS query failed");
                 Some(server)
             }
-            // The task has panicked. Other servers may answer.
+            // The task panicked; another server may still respond.
             Ok(Some(Err(_))) => None,
             Ok(None) => break,
             Err(_) if wait_until == deadline => break,
@@ -76,7 +75,7 @@ pub async fn forward(
         .or_else(|| error_response(query, ResponseCode::ServFail))
 }
 
-/// A server and the transport to it.
+/// Address and transport of an upstream server.
 type Upstream = (SocketAddr, Transport);
 
 async fn exchange(query: Vec<u8>, server: Upstream) -> (Upstream, std::io::Result<Vec<u8>>) {
@@ -92,7 +91,7 @@ fn is_failure(reply: &[u8]) -> bool {
     code == ResponseCode::ServFail.low() || code == ResponseCode::Refused.low()
 }
 
-/// Each query has a random port and id, so that a forged reply would have to guess both.
+/// Queries a server over UDP. The source port and ID are randomized to prevent response spoofing.
 async fn query_udp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8>> {
     let local: SocketAddr = match upstream {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -117,12 +116,12 @@ async fn query_tcp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8
     write_message(&mut stream, &request).await?;
     let reply = read_message(&mut stream).await?;
     if !is_reply_to(&reply, &request) {
-        return Err(std::io::Error::other("upstream answered another question"));
+        return Err(std::io::Error::other("upstream response does not match the query"));
     }
     Ok(with_id(&reply, message_id(query)))
 }
 
-/// Reads a message of DNS over TCP, which has its length before it.
+/// Reads a length-prefixed DNS message from a TCP stream.
 pub(crate) async fn read_message(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let size = stream.read_u16().await?;
     let mut message = vec![0; usize::from(size)];
@@ -130,7 +129,7 @@ pub(crate) async fn read_message(stream: &mut TcpStream) -> std::io::Result<Vec<
     Ok(message)
 }
 
-/// Writes a message of DNS over TCP with its length before it, in one segment if it fits.
+/// Writes a length-prefixed DNS message to a TCP stream, in a single segment if possible.
 pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<()> {
     let size = u16::try_from(message.len())
         .map_err(|_| std::io::Error::other("message longer than 65535 bytes"))?;
@@ -150,7 +149,7 @@ fn with_id(message: &[u8], id: u16) -> Vec<u8> {
     message
 }
 
-/// Whether this is a response with the same id to the same question. Failures may lack the question.
+/// Returns whether `reply` matches the ID and question of `query`. Error responses may omit the question.
 fn is_reply_to(reply: &[u8], query: &[u8]) -> bool {
     if reply.len() < HEADER_BYTES
         || reply[2] & RESPONSE_BIT == 0

@@ -1,4 +1,5 @@
-//! Decodes a query and encodes the reply, if the zones can answer it. Pure: randomness is passed in.
+//! Decodes DNS queries and encodes responses from the local zones. Performs no I/O; the caller provides the random
+//! number generator.
 
 mod fast_path;
 
@@ -16,37 +17,36 @@ use crate::lookup::{LookupResult, SrvTarget, lookup};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, TRUNCATED_BIT};
 use crate::zone::Zone;
 
-/// How long clients may cache an answer, in seconds. It is short, so that they soon find a task that has moved.
+/// TTL of local records in seconds. A short TTL lets clients discover rescheduled tasks quickly.
 pub const TTL_SECONDS: u32 = 5;
 
-/// Size of the largest UDP reply, even if the client accepts larger ones. It fits one packet of any network, so no reply is
-/// fragmented.
+/// Maximum UDP response size in bytes, even if the client advertises a larger size. Avoids IP fragmentation on any network.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 
-/// The transport of a query, which limits the size of the reply.
+/// Transport protocol of a query. Determines the maximum response size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
-    /// Replies are truncated to the size in the client's EDNS option, or to 512 bytes without that.
+    /// Responses are truncated to the client's EDNS payload size, or to 512 bytes without EDNS.
     Udp,
-    /// Replies have up to 65,535 bytes.
+    /// Responses are limited to 65,535 bytes.
     Tcp,
 }
 
-/// What to do with a query.
+/// Action to take for an incoming message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Send this reply.
+    /// Send the encoded response.
     Reply(Vec<u8>),
     /// Forward the query to upstream servers.
     Forward,
-    /// Ignore the message: it is no query. Answering a response could cause a loop.
+    /// Discard the message because it is not a query. Replying to a response could cause a loop.
     Drop,
 }
 
-/// Answers a query from the zones, if they have the name.
+/// Resolves a query against the local zones.
 ///
-/// `ndots` is the container's resolver option. If it is more than zero, unknown names of a single label do not exist, instead
-/// of being forwarded: the client then tries its search domains.
+/// `ndots` is the container's resolver option. If it is nonzero, unknown single-label names return `NXDOMAIN` instead of
+/// being forwarded, so that the client falls back to its search domains.
 pub fn handle_query(
     query: &[u8],
     transport: Transport,
@@ -60,7 +60,7 @@ pub fn handle_query(
     handle_query_slow(query, transport, zones, ndots, rng)
 }
 
-/// Answers any query.
+/// Fully decodes and resolves a query that the fast path does not handle.
 fn handle_query_slow(
     query: &[u8],
     transport: Transport,
@@ -84,7 +84,8 @@ fn handle_query_slow(
     encode(&request, resolved, limit).map_or(Decision::Drop, Decision::Reply)
 }
 
-/// A reply with only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). None if the query has no complete header.
+/// Builds a response that contains only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). Returns `None` if the query
+/// header is incomplete.
 pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     if let Ok(request) = Message::from_bytes(query) {
         return encode(&request, code.into(), u16::MAX);
@@ -99,8 +100,8 @@ pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     reply.to_vec().ok()
 }
 
-/// Replaces a reply that is too large for the client by a truncated one without records. The client then repeats its query by
-/// TCP.
+/// Replaces a response that exceeds the client's size limit with an empty response that has the TC bit set, so that the
+/// client retries over TCP.
 pub(crate) fn truncate(reply: Vec<u8>, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let limit = match Message::from_bytes(query) {
         Ok(request) if transport == Transport::Udp => usize::from(request.max_payload()),
@@ -114,7 +115,7 @@ pub(crate) fn truncate(reply: Vec<u8>, query: &[u8], transport: Transport) -> Op
     Some(truncated)
 }
 
-/// The contents of a reply, besides the question.
+/// Response code and record sections of a response.
 struct Resolved {
     code: ResponseCode,
     answers: Vec<Record>,
@@ -171,7 +172,7 @@ fn is_single_label_address(question: &Query) -> bool {
         && matches!(question.query_type(), RecordType::A | RecordType::AAAA)
 }
 
-/// Most clients use the first address. A random order distributes them over the tasks.
+/// Randomizes the record order to spread load across tasks, because most clients use the first address.
 fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
     match list {
         [] | [_] => {}
@@ -192,7 +193,7 @@ fn address_record(name: &Name, address_record: IpAddr) -> Record {
     Record::from_rdata(name.clone(), TTL_SECONDS, data)
 }
 
-/// None if the name of a task or network is no valid domain name.
+/// Parses a fully qualified name. Returns `None` if the task or network name is not a valid domain name.
 fn parse_fqdn(text: &str) -> Option<Name> {
     let mut name = Name::from_ascii(text).ok()?;
     name.set_fqdn(true);
@@ -205,8 +206,8 @@ fn ptr_records(question: &Query, target: &str) -> Vec<Record> {
     target.map(record).into_iter().collect()
 }
 
-/// SRV records with the same priority and weight. The addresses of their targets are additional records, which saves clients
-/// another query.
+/// Builds SRV records with equal priority and weight. Target addresses are included in the additional section to avoid a
+/// second query.
 fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolved {
     shuffle(&mut targets, rng);
     let mut resolved = Resolved::from(ResponseCode::NoError);

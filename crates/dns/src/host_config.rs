@@ -1,4 +1,5 @@
-//! Follows the host's resolv.conf(5), which may change at any time, for example when a network comes up after the daemon.
+//! Tracks the host's resolv.conf(5), which can change at any time, for example when the network is configured after the
+//! daemon has started.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,10 +9,10 @@ use tokio::sync::watch;
 
 use crate::resolv_conf::ResolvConf;
 
-/// A file without any server may be half written: it is read again after this time.
+/// Delay before rereading a file that lists no servers, because it may be partially written.
 const REREAD_DELAY: Duration = Duration::from_millis(100);
 
-/// The resolver settings of the host. Clones share them.
+/// Resolver configuration of the host. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct HostResolvConf {
     path: PathBuf,
@@ -19,19 +20,19 @@ pub struct HostResolvConf {
 }
 
 impl HostResolvConf {
-    /// Reads the file at `path`, which may be missing.
+    /// Loads the configuration from `path`. The file does not need to exist.
     pub async fn open(path: PathBuf) -> Self {
         let host = Self { path, current: watch::Sender::default() };
         host.refresh().await;
         host
     }
 
-    /// The settings as they were read last.
+    /// Returns the most recently loaded configuration.
     pub fn current(&self) -> ResolvConf {
         self.current.borrow().clone()
     }
 
-    /// Reads the file again.
+    /// Reloads the configuration.
     pub async fn refresh(&self) {
         let Some(mut conf) = self.read().await else { return };
         if conf.servers.is_empty() && !self.current.borrow().servers.is_empty() {
@@ -41,15 +42,15 @@ impl HostResolvConf {
         self.current.send_replace(conf);
     }
 
-    /// Returns `None` if the file cannot be read now. Then the settings stay as they were.
+    /// Returns `None` if the file is currently unreadable, in which case the previous configuration is retained.
     async fn read(&self) -> Option<ResolvConf> {
         match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => Some(ResolvConf::parse(&text)),
-            // The file is missing or just being replaced.
+            // The file does not exist or is being replaced.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "could not read the host's resolver settings");
+                tracing::warn!(%path, %error, "failed to read host resolver configuration");
                 None
             }
         }
@@ -71,7 +72,10 @@ mod tests {
         assert_eq!(host.current().upstreams(), ["192.0.2.1:53".parse().unwrap()]);
         std::fs::remove_file(&path).unwrap();
         host.refresh().await;
-        assert!(!host.current().servers.is_empty(), "what was known holds while there is no file");
+        assert!(
+            !host.current().servers.is_empty(),
+            "previous configuration should be retained if the file is missing"
+        );
         std::fs::write(&path, "").unwrap();
         host.refresh().await;
         assert!(host.current().servers.is_empty());

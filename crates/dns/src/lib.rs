@@ -1,22 +1,23 @@
-//! The resolver that a container has at 127.0.0.11. It answers names of the container's networks from memory and forwards all
-//! other queries. It runs in a process of its own (`swarmd-dns`), which keeps running when the daemon is restarted. The agent
-//! starts that process, opens the sockets inside of the containers' namespaces and hands them over.
+//! Embedded DNS server, available to containers at 127.0.0.11. Resolves names on the container's networks from memory
+//! and forwards all other queries upstream. The server runs as a separate process (`swarmd-dns`) so that it survives
+//! daemon restarts. The agent starts the process, opens sockets in each container's network namespace, and passes them
+//! to the process.
 //!
-//! The agent also decides which names exist: it makes a [`Zone`] for each network and sends it.
+//! The agent also provides the DNS records: it builds a [`Zone`] for each network and sends it to the process.
 //!
-//! - [`zone`]: the names of one network.
-//! - [`catalog`]: the zones of this node.
-//! - [`lookup`](mod@lookup): what a name means in a list of zones; pure.
-//! - [`answer`]: decodes queries and encodes replies; pure.
-//! - [`forward`]: sends other queries to upstream servers.
-//! - [`cache`]: replies of upstream servers, as long as they are valid; pure.
-//! - [`resolver`]: the sockets of one container.
-//! - [`proxy_protocol`]: a proxy for published ports whose service wants to know the addresses of its clients.
-//! - [`process`]: the resolvers and proxies of all containers of a node.
-//! - [`protocol`], [`client`]: the requests of the agent to the process, and its connection.
-//! - [`supervisor`]: keeps the process running, for the daemon; [`resolv_conf`], [`host_names`]: the settings of the host and of
-//!   containers.
-//! - [`stub`]: looks up a name as a container's program does.
+//! - [`zone`]: DNS records for a single network.
+//! - [`catalog`]: all zones on this node.
+//! - [`lookup`](mod@lookup): name lookup across a list of zones (no I/O).
+//! - [`handler`]: query decoding and response encoding (no I/O).
+//! - [`forward`]: query forwarding to upstream servers.
+//! - [`cache`]: TTL-based cache of upstream responses (no I/O).
+//! - [`resolver`]: per-container UDP and TCP listeners.
+//! - [`proxy_protocol`]: PROXY protocol support for published ports that need the client address.
+//! - [`process`]: the server process, which runs all resolvers and proxies on a node.
+//! - [`protocol`], [`client`]: control protocol and client used by the agent.
+//! - [`supervisor`]: process supervision in the daemon.
+//! - [`resolv_conf`], [`host_config`]: resolver configuration for containers and the host.
+//! - [`stub`]: stub resolver that queries the server like a containerized application.
 #![forbid(unsafe_code)]
 
 pub mod cache;

@@ -1,4 +1,4 @@
-//! Looks up a name in the zones of a container's networks. Pure.
+//! Name lookup across the zones of a container's networks. Performs no I/O.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,39 +7,39 @@ use hickory_proto::rr::{Name, RecordType};
 
 use crate::zone::{SrvRecord, Zone};
 
-/// The answer to one query.
+/// Result of a name lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupResult {
-    /// Addresses of the queried family, at least one.
+    /// One or more addresses of the requested family.
     Addresses(Vec<IpAddr>),
-    /// The name of an address, as `<name>.<network>`.
+    /// PTR target in the form `<name>.<network>`.
     Ptr(String),
-    /// The targets of an SRV query, at least one.
+    /// One or more SRV targets.
     Srv(Vec<SrvTarget>),
-    /// The name exists, but has no records of the queried type. Such queries are not forwarded: AAAA queries for services
-    /// without IPv6 would all go to upstream servers.
+    /// The name exists but has no records of the requested type. These queries are not forwarded; otherwise every AAAA
+    /// query for an IPv4-only service would be sent upstream.
     NoData,
-    /// The name does not exist, and belongs to the cluster: it is not forwarded.
+    /// The name is within the cluster's namespace but does not exist. The query is not forwarded.
     NxDomain,
-    /// The name does not belong to the cluster.
+    /// The name is outside the cluster's namespace.
     Unknown,
 }
 
-/// A host and port of a service, as an SRV record has them.
+/// Target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SrvTarget {
-    /// `<name>.<network>`.
+    /// Host name in the form `<name>.<network>`.
     pub host: String,
-    /// The port.
+    /// Port number.
     pub port: u16,
-    /// The addresses of `host`.
+    /// IP addresses of `host`.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Looks up `name`, which may have any case and a final dot.
+/// Looks up `name`, ignoring case and any trailing dot.
 ///
-/// The whole name is looked up in all zones first. Then `a.b.c` is looked up as `a.b` in the network `c`, and as `a` in the
-/// network `b.c`: names of services and of networks may have dots. SRV queries have the form `_port._protocol.<name>`.
+/// The full name is first looked up in all zones. Because both service and network names may contain dots, `a.b.c` is
+/// then tried as `a.b` in network `c` and as `a` in network `b.c`. SRV queries use the form `_port._protocol.<name>`.
 pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     if kind == RecordType::PTR {
@@ -62,10 +62,11 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
     }
 }
 
-/// Returns the addresses of a service or task, or else those of the attached containers with the best claim to the name.
+/// Returns the addresses of a service or task, falling back to the attached containers with the highest-priority claim
+/// to the name.
 fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
     let entry = find(zones, name, Zone::addresses);
-    // A service does not own its fallback names, so they must not take an attached container's traffic.
+    // Fallback names are not owned by the service, so they must not shadow an attached container.
     if let Some((_, addresses)) = entry.filter(|(zone, _)| !zone.is_fallback()) {
         return Some(addresses);
     }
@@ -77,7 +78,7 @@ fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAdd
     best.or(entry.map(|(_, addresses)| addresses))
 }
 
-/// The result of `get` in the first zone that has the name, and that zone.
+/// Returns the first zone that contains `name`, together with the result of `get`.
 fn find<'z, T: ?Sized>(
     zones: &'z [Arc<Zone>],
     name: &str,
@@ -111,7 +112,7 @@ fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
             _ => LookupResult::NoData,
         };
     }
-    // A port that a service does not have exists nowhere else.
+    // An unknown port on an existing service cannot be resolved upstream either.
     let service = name.splitn(3, '.').nth(2);
     match service.and_then(|service| lookup_addresses(zones, service)) {
         Some(_) => LookupResult::NxDomain,
@@ -139,7 +140,7 @@ fn lookup_ptr(zones: &[Arc<Zone>], name: &str) -> LookupResult {
     }
 }
 
-/// The address of a complete `….in-addr.arpa` or `….ip6.arpa` name.
+/// Parses the address from a complete `in-addr.arpa` or `ip6.arpa` name.
 fn arpa_address(name: &str) -> Option<IpAddr> {
     let mut name = Name::from_ascii(name).ok()?;
     name.set_fqdn(true);
@@ -251,7 +252,7 @@ mod tests {
         assert_eq!(
             unassigned,
             LookupResult::NxDomain,
-            "an address of the network that has no name"
+            "unassigned address in the subnet should be NXDOMAIN"
         );
         for name in ["9.9.9.9.in-addr.arpa", "1.0.10.in-addr.arpa", "web"] {
             assert_eq!(lookup(&zones(), name, RecordType::PTR), LookupResult::Unknown, "{name}");

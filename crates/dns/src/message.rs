@@ -1,26 +1,26 @@
-//! Finds the question and the records in the bytes of a message that is not decoded (RFC 1035 §4.1).
+//! Locates the question and resource records in a wire-format DNS message without decoding it (RFC 1035 §4.1).
 
-/// Size of the header of a message.
+/// Size of the message header in bytes.
 pub(crate) const HEADER_BYTES: usize = 12;
 
-/// The flag in the third byte that every response has.
+/// QR flag in the third header byte, set in responses.
 pub(crate) const RESPONSE_BIT: u8 = 0x80;
 
-/// The flag in the third byte of a truncated reply.
+/// TC flag in the third header byte, set in truncated responses.
 pub(crate) const TRUNCATED_BIT: u8 = 0x02;
 
-/// Size of the fields between the name and the data of a record: type, class, time to live, length.
+/// Size of the fixed fields between a record's name and its data: type, class, TTL and length.
 const RECORD_HEADER_BYTES: usize = 10;
 
-/// The fields of a record.
+/// Fields of a resource record.
 pub(crate) struct RecordFields<'a> {
     pub(crate) kind: u16,
-    /// Offset of the time to live, which has four bytes.
+    /// Offset of the 4-byte TTL field.
     pub(crate) ttl_offset: usize,
     pub(crate) rdata: &'a [u8],
 }
 
-/// The bytes of the first question: name, type and class.
+/// Returns the raw bytes of the first question (name, type and class).
 pub(crate) fn question(message: &[u8]) -> Option<&[u8]> {
     if message.get(4..6)? == [0, 0] {
         return None;
@@ -29,14 +29,14 @@ pub(crate) fn question(message: &[u8]) -> Option<&[u8]> {
     loop {
         match *message.get(offset)? {
             0 => return message.get(HEADER_BYTES..offset + 5),
-            // The first name of a message is never compressed.
+            // The first name in a message is never compressed.
             length if length < 64 => offset += usize::from(length) + 1,
             _ => return None,
         }
     }
 }
 
-/// All records. None if the message is malformed, or does not have exactly one question.
+/// Returns all resource records, or `None` if the message is malformed or does not contain exactly one question.
 pub(crate) fn records(message: &[u8]) -> Option<Vec<RecordFields<'_>>> {
     if message.get(4..6)? != [0, 1] {
         return None;
@@ -65,7 +65,7 @@ fn skip_name(message: &[u8], mut offset: usize) -> Option<usize> {
         match *message.get(offset)? {
             0 => return Some(offset + 1),
             length if length < 64 => offset += usize::from(length) + 1,
-            // A pointer ends the name.
+            // A compression pointer terminates the name.
             length if length >= 192 => return Some(offset + 2),
             _ => return None,
         }

@@ -1,5 +1,5 @@
-//! The process `swarmd-dns`: the names of a node's networks, and the resolvers and proxies of all its containers. It goes on
-//! while no daemon runs, and ends only when one requests it.
+//! The `swarmd-dns` server process. Holds the zones for a node's networks and runs the resolvers and proxies for all of
+//! its containers. The process keeps running while the daemon is down and exits only on request.
 
 mod listen;
 
@@ -27,10 +27,11 @@ use crate::proxy_protocol::relay;
 use crate::resolver::{query_count, serve};
 use crate::zone::{Zone, ZoneChange};
 
-/// Most threads. One gives about a hundred thousand answers a second, and containers need the other processors.
+/// Maximum number of worker threads. Each handles about 100,000 queries per second; the remaining CPUs are reserved for
+/// containers.
 const MAX_THREADS: usize = 4;
 
-/// The state of the process, which all threads share.
+/// Server state shared by all threads.
 pub(crate) struct Process {
     binary_id: BinaryId,
     catalog: Catalog,
@@ -40,24 +41,24 @@ pub(crate) struct Process {
     connections: Mutex<Connections>,
     runtime: Handle,
     tasks: TaskTracker,
-    /// Ends the process when the queries in progress are answered.
+    /// Triggers a graceful shutdown that waits for in-flight queries.
     stop: CancellationToken,
-    /// Ends the process at once.
+    /// Triggers an immediate shutdown.
     abort: CancellationToken,
 }
 
-/// Work that is being done.
+/// A running resolver or proxy.
 struct Worker {
     spec: WorkerSpec,
-    /// Copies for the next process.
+    /// Duplicated file descriptors for handover to a replacement process.
     fds: [OwnedFd; 2],
-    /// Ends the work when the queries in progress are answered.
+    /// Stops the worker after in-flight queries complete.
     stop: CancellationToken,
-    /// Ends the work at once.
+    /// Stops the worker immediately.
     abort: CancellationToken,
 }
 
-/// The agent's connections, by numbers that are never used again.
+/// Open control connections, keyed by a monotonically increasing ID.
 #[derive(Default)]
 struct Connections {
     last_id: u64,
@@ -66,7 +67,7 @@ struct Connections {
 
 type WorkerFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send + Sync>>> + Send>>;
 
-/// Serves the daemon, whose requests come by the socket `path`, until it requests the end. Blocks.
+/// Runs the server with its control socket at `path`. Blocks until the daemon requests a shutdown.
 pub fn run(path: &Path) -> io::Result<()> {
     raise_file_limit()?;
     let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
@@ -89,22 +90,23 @@ pub fn run(path: &Path) -> io::Result<()> {
         listen::listen(&listener, &server);
     })?;
     runtime.block_on(process.stop.cancelled());
-    // No daemon may connect any more.
+    // Prevent new control connections.
     std::fs::remove_file(path)?;
     runtime.block_on(process.abort.run_until_cancelled(process.tasks.wait()));
     runtime.shutdown_background();
     Ok(())
 }
 
-/// Raises the limit of open files to what the system allows. The usual limit is a thousand, and each container and each
-/// connection of a proxy need two files.
+/// Raises the soft limit on open files to the hard limit. The default is about 1,000, and every container and proxied
+/// connection requires two file descriptors.
 fn raise_file_limit() -> io::Result<()> {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?)
 }
 
 impl Process {
-    /// Handles a request of the agent. `files` came with it, and the returned files go with the answer.
+    /// Handles a control request with its attached file descriptors. Returns the response and the file descriptors to
+    /// send with it.
     pub fn handle(
         self: &Arc<Self>,
         request: Request,
@@ -158,8 +160,9 @@ impl Process {
         let mut zone_versions = self.zone_versions.lock();
         let existing = self.catalog.zones(std::slice::from_ref(&network)).pop();
         let existing = existing.filter(|_| zone_versions.get(&network) == Some(&base_version));
-        let existing =
-            existing.ok_or_else(|| io::Error::other(format!("other names of {network}")))?;
+        let existing = existing.ok_or_else(|| {
+            io::Error::other(format!("zone version mismatch for network {network}"))
+        })?;
         let mut zone = Zone::clone(&existing);
         zone.apply(change);
         self.catalog.set(&network, zone);
@@ -179,7 +182,7 @@ impl Process {
         }
     }
 
-    /// Starts work, in place of earlier work of the same name.
+    /// Starts a worker, replacing any existing worker with the same name.
     fn serve(
         self: &Arc<Self>,
         task: String,
@@ -187,7 +190,7 @@ impl Process {
         fds: Vec<OwnedFd>,
     ) -> io::Result<()> {
         let Ok(fds) = <[OwnedFd; 2]>::try_from(fds) else {
-            return Err(io::Error::other("want two files with the work"));
+            return Err(io::Error::other("expected two file descriptors"));
         };
         let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
         let copies = (fds[0].try_clone()?, fds[1].try_clone()?);
@@ -224,9 +227,9 @@ impl Process {
         }
     }
 
-    /// Removes work that has failed, and closes the connections of the agent, which then learns of it and opens new sockets.
+    /// Removes a failed worker and closes the control connections, which prompts the agent to reconnect and open new sockets.
     fn remove_failed(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
-        // Tells this work from other work that has replaced it.
+        // The canceled token distinguishes this worker from a replacement with the same name.
         abort.cancel();
         let mut workers = self.workers.lock();
         if !workers.get(task).is_some_and(|worker| worker.abort.is_cancelled()) {
@@ -234,9 +237,9 @@ impl Process {
         }
         workers.remove(task);
         drop(workers);
-        tracing::warn!(task, %error, "the resolver or proxy of a container has failed");
+        tracing::warn!(task, %error, "container resolver or proxy failed");
         for connection in self.connections.lock().open.values() {
-            // This fails only if the agent has closed it already.
+            // Fails only if the agent has already closed the connection.
             let _ = connection.shutdown(Shutdown::Both);
         }
     }
@@ -244,7 +247,7 @@ impl Process {
     fn sockets(&self, task: &str) -> io::Result<Vec<OwnedFd>> {
         let workers = self.workers.lock();
         let worker =
-            workers.get(task).ok_or_else(|| io::Error::other(format!("no task {task}")))?;
+            workers.get(task).ok_or_else(|| io::Error::other(format!("task {task} not found")))?;
         worker.fds.iter().map(OwnedFd::try_clone).collect()
     }
 
@@ -257,7 +260,7 @@ impl Process {
         self.stop.cancel();
     }
 
-    /// Adds a connection of the agent, which is closed when work fails. Returns its number.
+    /// Registers a control connection, to be closed when a worker fails. Returns the connection ID.
     pub fn add_connection(&self, stream: UnixStream) -> u64 {
         let mut connections = self.connections.lock();
         connections.last_id += 1;

@@ -1,8 +1,8 @@
-//! The requests of the agent to the process and their answers, which are sent as JSON.
+//! JSON control protocol between the agent and the DNS server.
 //!
-//! A new daemon takes over containers from a process of another version by [`Request::Status`], [`Request::Sockets`],
-//! [`Request::Forget`] and [`Request::Stop`]. So these and their answers must stay compatible: fields may only be added, with a
-//! default.
+//! During an upgrade, the new daemon migrates containers from the old server process using [`Request::Status`],
+//! [`Request::Sockets`], [`Request::StopWorker`] and [`Request::Stop`]. These requests and their responses must remain
+//! backward compatible: fields may only be added, and must have a default.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,61 +16,61 @@ use crate::proxy_protocol::Relay;
 use crate::resolver::Scope;
 use crate::zone::{Zone, ZoneChange};
 
-/// A request of the agent.
+/// A control request from the agent.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Asks for the [`Status`].
+    /// Returns the server [`Status`].
     Status,
-    /// Sets all names of a network. `edition` identifies this version of them.
+    /// Replaces the zone for a network. `version` identifies the new contents.
     Zone { network: String, version: u64, zone: Zone },
-    /// Changes some names of a network. Refused unless the process has the edition `before`.
+    /// Applies an incremental update to a zone. Rejected unless the zone is at `base_version`.
     Change { network: String, base_version: u64, version: u64, change: ZoneChange },
-    /// Removes the names of a network.
+    /// Removes the zone for a network.
     Remove { network: String },
-    /// Starts work for a container, or replaces it. The two files that come with the request depend on the work.
+    /// Starts or replaces a worker for a container. Requires two attached file descriptors; see [`WorkerSpec`].
     Serve { task: String, spec: WorkerSpec },
-    /// Asks for the files of some work, which come with the answer. The work goes on.
+    /// Returns duplicates of a worker's file descriptors. The worker keeps running.
     Sockets { task: String },
-    /// Ends work. Queries and connections in progress are completed, unless `now` is set.
+    /// Stops a worker. Waits for in-flight queries and connections unless `now` is set.
     StopWorker { task: String, now: bool },
-    /// Ends the process. Queries and connections in progress are completed, unless `now` is set.
+    /// Stops the server. Waits for in-flight queries and connections unless `now` is set.
     Stop { now: bool },
 }
 
-/// The answer to every request.
+/// Response to a [`Request`].
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Response {
-    /// Why the request was refused.
+    /// Error message, if the request was rejected.
     pub error: Option<String>,
-    /// The answer to [`Request::Status`].
+    /// Server status, set in response to [`Request::Status`].
     pub status: Option<Status>,
 }
 
-/// The state of the process.
+/// Current state of the DNS server.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The program that it runs.
+    /// Identity of the running binary.
     pub binary_id: BinaryId,
-    /// The edition of the names of each network.
+    /// Zone version for each network.
     pub networks: BTreeMap<String, u64>,
-    /// Its work, by the names in [`Request::Serve`].
+    /// Running workers, keyed by the name passed to [`Request::Serve`].
     pub tasks: BTreeMap<String, WorkerSpec>,
-    /// Questions that it was asked since it began.
+    /// Number of queries received since startup.
     pub query_count: u64,
 }
 
-/// Work for a container.
+/// Configuration of a per-container worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkerSpec {
-    /// Its resolver. The files are a UDP and a TCP socket.
+    /// DNS resolver. The file descriptors are a UDP socket and a TCP listener.
     Resolver(Scope),
-    /// The proxy of a published port. The files are a listening TCP socket and the container's network namespace.
+    /// Proxy for a published port. The file descriptors are a TCP listener and the container's network namespace.
     Relay(Relay),
 }
 
-/// Identifies the file of a program, so that a new version is noticed.
+/// Identity of an executable file, used to detect upgrades.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BinaryId {
@@ -80,7 +80,7 @@ pub struct BinaryId {
 }
 
 impl BinaryId {
-    /// The program that is at `path` now.
+    /// Returns the identity of the file currently at `path`.
     pub fn from_path(path: &Path) -> io::Result<Self> {
         let metadata = fs::metadata(path)?;
         let modified = (metadata.mtime(), metadata.mtime_nsec());

@@ -1,6 +1,6 @@
-//! A proxy for published ports whose service wants to know the addresses of its clients. It accepts their connections, connects
-//! to the container's program, sends a header of the PROXY protocol (version 2), and then copies bytes in both directions. The
-//! agent redirects the clients to it. `slots` limits the number of connections.
+//! TCP proxy for published ports on services that need the original client address. The agent redirects clients to the
+//! proxy, which connects to the container, sends a PROXY protocol v2 header, and then copies data in both directions.
+//! The `slots` module limits the number of connections.
 
 mod slots;
 
@@ -23,26 +23,26 @@ use tokio_util::task::TaskTracker;
 
 use self::slots::{Slot, Slots};
 
-/// The beginning of a header: version 2, TCP over IPv4, and the length of the addresses.
+/// Fixed header prefix: signature, version 2, TCP over IPv4, and the address block length.
 const SIGNATURE: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
-/// Most bytes that are copied at a time.
+/// Copy buffer size in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// Number of sockets that are made in advance.
+/// Number of preallocated sockets.
 const SOCKET_POOL_SIZE: usize = 8;
-/// Pause after a failure, for example for lack of file descriptors, so that it is not repeated at once.
+/// Delay before retrying after an error, such as file descriptor exhaustion.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A port of one container.
+/// Proxy configuration for a single container port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
-    /// The address and port of its program.
+    /// Address and port of the application in the container.
     pub target: SocketAddrV4,
-    /// The address and port that clients connect to.
+    /// Published address and port that clients connect to.
     pub published: SocketAddrV4,
 }
 
-/// Accepts connections until `stop`, and returns when all have ended. Dropping the future ends them at once. `network` is the
-/// container's network namespace.
+/// Accepts connections until `stop` is canceled, then waits for open connections to close. Dropping the future aborts
+/// all connections. `network` is the container's network namespace.
 pub async fn relay(
     listener: std::net::TcpListener,
     network: OwnedFd,
@@ -53,7 +53,7 @@ pub async fn relay(
     let listener = TcpListener::from_std(listener)?;
     let sockets = Arc::new(Mutex::new(spawn_socket_pool(network)?));
     let (abort, connections) = (CancellationToken::new(), TaskTracker::new());
-    // Ends the connections when the future is dropped.
+    // Abort open connections if the future is dropped.
     let _guard = abort.clone().drop_guard();
     let slots = Slots::new();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
@@ -61,13 +61,14 @@ pub async fn relay(
             Ok((client, SocketAddr::V4(from))) => (client, from),
             Ok(_) => continue,
             Err(error) => {
-                tracing::warn!(%error, "could not accept a connection to a published port");
+                tracing::warn!(%error, "failed to accept connection on published port");
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
         let Some(slot) = slots.acquire(*from.ip()) else {
-            tracing::debug!(%from, "refused a connection, because the published port has too many");
+            tracing::debug!(%from,
+                "connection limit reached on published port; rejecting connection");
             let _ = client.set_zero_linger();
             continue;
         };
@@ -79,11 +80,11 @@ pub async fn relay(
             };
             let failure = match slot.abort.run_until_cancelled(session).await {
                 Some(result) => result.err(),
-                None => Some(io::Error::other("it was idle, and another connection got its slot")),
+                None => Some(io::Error::other("idle connection evicted")),
             };
             if let Some(error) = failure {
-                tracing::debug!(%from, %error, "a connection to a published port has failed");
-                // The client gets a reset, as if the program had closed the connection.
+                tracing::debug!(%from, %error, "proxied connection failed");
+                // Reset the client connection, as if the application had closed it.
                 let _ = client.set_zero_linger();
             }
         }));
@@ -93,21 +94,21 @@ pub async fn relay(
     Ok(())
 }
 
-/// Starts a thread in the container's network namespace that makes sockets in advance.
+/// Spawns a thread that preallocates sockets in the container's network namespace.
 fn spawn_socket_pool(network: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
     let (sender, sockets) = mpsc::channel(SOCKET_POOL_SIZE);
     let fill_pool = move || {
         if let Err(error) = setns(&network, CloneFlags::CLONE_NEWNET) {
-            return tracing::error!(%error, "could not enter the network namespace of a container");
+            return tracing::error!(%error, "failed to enter container network namespace");
         }
         drop(network);
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         while !sender.is_closed() {
             match socket(AddressFamily::Inet, SockType::Stream, flags, None) {
-                // This fails when the proxy has ended.
+                // Sending fails after the proxy has shut down.
                 Ok(socket) => drop(sender.blocking_send(socket)),
                 Err(error) => {
-                    tracing::warn!(%error, "could not make a socket for a published port");
+                    tracing::warn!(%error, "failed to create socket for published port");
                     thread::sleep(RETRY_DELAY);
                 }
             }
@@ -123,15 +124,16 @@ async fn proxy(
     header: &[u8],
     relay: Relay,
 ) -> io::Result<()> {
-    let socket = socket.ok_or_else(|| io::Error::other("no socket in the container's network"))?;
+    let socket = socket
+        .ok_or_else(|| io::Error::other("no socket available in container network namespace"))?;
     let server = TcpSocket::from_std_stream(socket.into()).connect(relay.target.into()).await?;
-    // A client that has vanished must be noticed, and small messages must not be delayed.
+    // Detect dead clients and avoid delaying small writes.
     setsockopt(client, KeepAlive, &true)?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let result = copy_bidirectional((client, &server), slot, header).await;
     if result.is_err() {
-        // The program gets a reset, as the client does.
+        // Reset the backend connection as well as the client connection.
         let _ = server.set_zero_linger();
     }
     result
@@ -146,11 +148,11 @@ async fn copy_bidirectional(
     tokio::try_join!(copy(client, server, slot), copy(server, client, slot)).map(drop)
 }
 
-/// Copies one direction until its end. The other direction may go on.
+/// Copies data in one direction until EOF. The opposite direction remains open.
 async fn copy(from: &TcpStream, to: &TcpStream, slot: &Slot) -> io::Result<()> {
     loop {
         from.readable().await?;
-        // Allocated only when there is something to copy, so that idle connections need no memory.
+        // Allocate only when data is available, so that idle connections hold no buffer.
         let mut buffer = Vec::with_capacity(BUFFER_SIZE);
         match from.try_read_buf(&mut buffer) {
             Ok(0) => return Ok(shutdown(to.as_raw_fd(), Shutdown::Write)?),
@@ -194,7 +196,7 @@ mod tests {
         SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)
     }
 
-    /// A proxy for a listener of the test, in the test's own network namespace.
+    /// Starts a proxy and a backend listener in the current network namespace.
     fn start() -> (TcpListener, u16, CancellationToken, thread::JoinHandle<io::Result<()>>) {
         let server = TcpListener::bind(local(0)).unwrap();
         let target = local(server.local_addr().unwrap().port());
@@ -213,12 +215,12 @@ mod tests {
     #[test]
     fn sends_proxy_header_and_supports_half_close() {
         if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: only root may enter a network");
+            return eprintln!("skipped: entering a network namespace requires root");
         }
         let (server, port, stop, thread) = start();
         let mut client = TcpStream::connect(local(port)).unwrap();
         let (mut backend, _) = server.accept().unwrap();
-        // Existing connections go on.
+        // Existing connections remain open after cancellation.
         stop.cancel();
         let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
         let mut received = Vec::new();
@@ -246,7 +248,7 @@ mod tests {
     #[test]
     fn idle_connections_do_not_block_new_clients() {
         if !nix::unistd::geteuid().is_root() {
-            return eprintln!("skipped: only root may enter a network");
+            return eprintln!("skipped: entering a network namespace requires root");
         }
         let (server, port, stop, thread) = start();
         let connect = || {
@@ -261,14 +263,14 @@ mod tests {
         let mut received = Vec::new();
         backend.read_to_end(&mut received).unwrap();
         assert!(received.ends_with(b"here"), "{received:?}");
-        // One of them was ended.
+        // One idle connection should have been evicted.
         let is_reset = |(client, _): &mut (TcpStream, TcpStream)| {
             client.set_nonblocking(true).unwrap();
             matches!(client.read(&mut [0]), Err(error) if error.kind() != io::ErrorKind::WouldBlock)
         };
         let start = std::time::Instant::now();
         while !idle.iter_mut().any(is_reset) {
-            assert!(start.elapsed() < Duration::from_secs(20), "none has ended");
+            assert!(start.elapsed() < Duration::from_secs(20), "timed out waiting for eviction");
             thread::yield_now();
         }
         stop.cancel();

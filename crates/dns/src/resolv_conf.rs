@@ -1,39 +1,40 @@
-//! resolv.conf(5): reads the host's, and makes those of containers. Pure.
+//! Parses the host's resolv.conf(5) and generates resolv.conf files for containers. Performs no I/O.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-/// Address of the resolver in each container.
+/// Address of the embedded resolver inside each container.
 const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 const PORT: u16 = 53;
-/// Option with the number of dots that a name needs to be tried without a search domain first. Containers get 0, as with Docker:
-/// names in a cluster are short.
+/// Option that sets the minimum number of dots for a name to be tried as absolute before the search domains. Containers
+/// default to 0, matching Docker, because cluster names are short.
 const NDOTS: &str = "ndots:";
 
-/// The contents of a resolv.conf.
+/// Parsed contents of a resolv.conf file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolvConf {
-    /// Name servers, in the order in which they are asked.
+    /// Name servers, in query order.
     pub servers: Vec<IpAddr>,
-    /// Domains that names are tried in.
+    /// Search domains.
     pub search: Vec<String>,
-    /// Options of the C library.
+    /// Options for the libc resolver.
     pub options: Vec<String>,
 }
 
-/// What a container is to have instead of the host's settings, as its user wrote it.
+/// User-specified DNS settings that override the host configuration for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsOverrides {
     pub nameservers: Vec<String>,
-    /// The root domain alone turns search domains off.
+    /// Search domains. A single `.` disables the search list.
     pub search: Vec<String>,
     pub options: Vec<String>,
 }
 
 impl ResolvConf {
-    /// Loopback servers count too, because the daemon asks them. The last `search` or `domain` line counts.
+    /// Parses a resolv.conf file. Loopback servers are included because queries are forwarded from the host. The last
+    /// `search` or `domain` line takes precedence.
     pub fn parse(text: &str) -> Self {
         let mut conf = Self::default();
         let address = |field: &str| field.parse::<IpAddr>().ok();
@@ -49,7 +50,7 @@ impl ResolvConf {
         conf
     }
 
-    /// The file of a container with a network namespace of its own, which asks the resolver there.
+    /// Returns the configuration for a container with its own network namespace, which uses the embedded resolver.
     pub fn for_container(&self, overrides: &DnsOverrides) -> Self {
         let mut conf = Self { servers: vec![RESOLVER], ..self.for_host_network(overrides) };
         if !conf.options.iter().any(|option| option.starts_with(NDOTS)) {
@@ -58,11 +59,11 @@ impl ResolvConf {
         conf
     }
 
-    /// The file of a container in the host's network: its own settings, and the host's where it has none.
+    /// Returns the configuration for a container on the host network: the host configuration with `overrides` applied.
     pub fn for_host_network(&self, overrides: &DnsOverrides) -> Self {
         let merge = |overrides: &[String], defaults: &[String]| match overrides {
             [] => defaults.to_vec(),
-            // The root domain alone turns search domains off.
+            // A single `.` disables the search list.
             [root] if root == "." => Vec::new(),
             overrides => overrides.to_vec(),
         };
@@ -75,12 +76,12 @@ impl ResolvConf {
         }
     }
 
-    /// The servers with their port.
+    /// Returns the socket addresses of the name servers.
     pub fn upstreams(&self) -> Vec<SocketAddr> {
         self.servers.iter().map(|ip| SocketAddr::new(*ip, PORT)).collect()
     }
 
-    /// The option `ndots`. The C library has 1 as the default and 15 as the maximum.
+    /// Returns the `ndots` option. As in libc, the default is 1 and the maximum is 15.
     pub fn ndots(&self) -> u8 {
         let option_value = self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS));
         option_value.map_or(1, |value| value.parse::<u8>().unwrap_or(0).min(15))

@@ -1,5 +1,5 @@
-//! The resolver of one container. Its sockets are bound to 127.0.0.11:53 in the container's network namespace. Queries for
-//! names of the cluster are answered at once, others are forwarded by tasks of their own.
+//! Per-container resolver, listening on 127.0.0.11:53 in the container's network namespace. Queries for cluster names
+//! are handled inline; all other queries are forwarded in separate tasks.
 
 mod batch;
 
@@ -22,68 +22,68 @@ use crate::catalog::Catalog;
 use crate::forward::{forward, read_message, write_message};
 use crate::handler::{Decision, Transport, error_response, handle_query};
 
-/// Most queries of one container that are forwarded at a time, which limits sockets and memory (64 KiB each). Others are
-/// refused: then clients try their next server, and do not take the name for one that does not exist.
+/// Maximum number of concurrent forwarded queries per container, which bounds sockets and memory (64 KiB per query).
+/// Excess queries receive `REFUSED`, so clients try their next server instead of treating the name as nonexistent.
 const MAX_FORWARDS: usize = 128;
 
-/// Most TCP connections of one container. Others wait in the listener's backlog.
+/// Maximum number of TCP connections per container. Additional connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
 
-/// How long a TCP client may be idle, or take to receive a reply.
+/// Read and write timeout for TCP clients.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause after a failure, for example for lack of memory, so that it is not repeated at once.
+/// Delay before retrying after an error, such as memory exhaustion.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Number of consecutive failures after which the resolver ends, which takes two seconds.
+/// Maximum number of consecutive socket errors (about two seconds of retries) before the resolver exits.
 const MAX_ERRORS: u32 = 100;
 
-/// Questions that the resolvers of this process were asked.
+/// Total number of queries received by all resolvers in this process.
 static QUERY_COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// How many questions the resolvers of this process were asked.
+/// Returns the total number of queries received by all resolvers in this process.
 pub fn query_count() -> u64 {
     QUERY_COUNT.load(Ordering::Relaxed)
 }
 
-/// How the names of one container are resolved. Processes of other versions read this, so new fields need a default.
+/// Resolver configuration for a container. Exchanged between different versions, so new fields must have a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
-    /// Ids of its networks. The first one that has a name answers it.
+    /// IDs of the container's networks, in lookup order.
     pub networks: Vec<String>,
-    /// The container's own stack, whose names come before all others. Empty if it is in none.
+    /// Stack that the container belongs to, or empty. Names scoped to this stack take precedence.
     pub stack: String,
-    /// The container's `ndots` resolver option, see [`answer`].
+    /// The container's `ndots` resolver option. See [`handle_query`].
     pub ndots: u8,
-    /// Servers for other names, in order. Without any, such queries fail (`SERVFAIL`).
+    /// Upstream servers for external names, in order. If empty, external queries return `SERVFAIL`.
     pub upstreams: Vec<SocketAddr>,
-    /// Whether all its networks are internal. Then nothing is forwarded.
+    /// Whether all of the container's networks are internal, which disables forwarding.
     pub internal: bool,
 }
 
-/// Why a resolver has ended before it was stopped. The container needs a new one, with new sockets.
+/// Fatal resolver error. The container needs a new resolver with new sockets.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// A socket could not be used on the runtime.
-    #[error("cannot use the resolver's {socket} socket")]
+    /// A socket could not be registered with the async runtime.
+    #[error("failed to set up resolver {socket} socket")]
     Setup { socket: &'static str, source: std::io::Error },
-    /// Receiving or accepting has failed too often.
-    #[error("the resolver's {socket} socket keeps failing")]
+    /// Too many consecutive receive or accept errors.
+    #[error("too many errors on resolver {socket} socket")]
     TooManyErrors { socket: &'static str, source: std::io::Error },
 }
 
 struct Resolver {
     scope: Scope,
-    // A copy of the servers in the scope, which the keys of the cache share.
+    // Copy of `scope.upstreams`, shared with the cache keys.
     upstreams: Arc<[SocketAddr]>,
     catalog: Catalog,
     cache: Cache,
     forwards: Semaphore,
 }
 
-/// Resolves names for one container until `stop`. Then it returns when all queries in progress are answered, which takes some
-/// seconds at most. Dropping the future ends them at once. Another resolver may use the same sockets meanwhile.
+/// Serves DNS for a container until `stop` is canceled, then waits for in-flight queries, which takes at most a few
+/// seconds. Dropping the future aborts them. Another resolver may use the same sockets concurrently.
 pub async fn serve(
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
@@ -98,14 +98,14 @@ pub async fn serve(
     let (upstreams, forwards) = (scope.upstreams.as_slice().into(), Semaphore::new(MAX_FORWARDS));
     let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forwards });
     let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
-    // Ends the queries when the future is dropped.
+    // Abort in-flight queries if the future is dropped.
     let _guard = lifecycle.abort.clone().drop_guard();
     let result = tokio::try_join!(
         udp_loop(&udp, &resolver, &lifecycle),
         tcp_loop(tcp, &resolver, &lifecycle)
     );
     if result.is_err() {
-        // The failure of one socket also ends the queries of the other one.
+        // If either socket fails, abort the queries on both.
         lifecycle.abort.cancel();
     }
     lifecycle.tasks.close();
@@ -113,13 +113,13 @@ pub async fn serve(
     result.map(drop)
 }
 
-/// The end of a resolver.
+/// Shutdown state of a resolver.
 struct Lifecycle {
-    /// Cancelled when no more queries are to be received.
+    /// Canceled to stop receiving new queries.
     stop: CancellationToken,
-    /// Cancelled when the queries in progress are to end.
+    /// Canceled to abort in-flight queries.
     abort: CancellationToken,
-    /// Queries in progress that are forwarded, and TCP connections.
+    /// In-flight forwarded queries and TCP connections.
     tasks: TaskTracker,
 }
 
@@ -141,8 +141,8 @@ impl Resolver {
         handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng())
     }
 
-    /// The reply of an upstream server. That a name does not exist is passed on only if the names of all networks are known: a
-    /// daemon that has just started may not have sent them yet.
+    /// Forwards a query upstream. Converts `NXDOMAIN` to `SERVFAIL` until the zones for all networks are loaded, because
+    /// a recently started daemon may not have sent them yet.
     async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.upstream_reply(query, transport).await?;
         if is_nxdomain(&reply) && !self.catalog.has_all(&self.scope.networks) {
@@ -185,7 +185,7 @@ async fn udp_loop(
             Decision::Reply(reply) => replies.push((reply, client)),
             Decision::Forward => forward_udp(socket, resolver, lifecycle, (query.to_vec(), client)),
         };
-        // It stops only between two batches, so that each query that was received is answered.
+        // Stop only between batches, so that every received query gets a response.
         let received = tokio::select! {
             biased;
             () = &mut stopped => return Ok(()),
@@ -203,7 +203,7 @@ async fn udp_loop(
     }
 }
 
-/// Forwards a query in a task of its own.
+/// Spawns a task to forward a UDP query.
 fn forward_udp(
     socket: &Arc<UdpSocket>,
     resolver: &Arc<Resolver>,
@@ -218,10 +218,10 @@ fn forward_udp(
     }));
 }
 
-/// A failure is only logged: the client repeats a query without a reply.
+/// Sends a UDP response. Errors are only logged because the client will retry.
 async fn send(socket: &UdpSocket, reply: &[u8], client: SocketAddr) {
     if let Err(error) = socket.send_to(reply, client).await {
-        tracing::debug!(%client, %error, "could not send a reply of the resolver");
+        tracing::debug!(%client, %error, "failed to send DNS response");
     }
 }
 
@@ -234,7 +234,7 @@ async fn tcp_loop(
     let mut errors = 0;
     loop {
         let accepted = lifecycle.stop.run_until_cancelled(async {
-            // The semaphore is never closed, so waiting for a slot cannot fail.
+            // The semaphore is never closed, so acquiring a permit cannot fail.
             let slot = Arc::clone(&slots).acquire_owned().await.ok();
             (slot, listener.accept().await)
         });
@@ -252,13 +252,13 @@ async fn tcp_loop(
         lifecycle.tasks.spawn(lifecycle.abort.clone().run_until_cancelled_owned(async move {
             let _slot = slot;
             if let Err(error) = serve_connection(stream, &resolver, &stop).await {
-                tracing::debug!(%error, "a TCP connection to the resolver has failed");
+                tracing::debug!(%error, "DNS TCP connection failed");
             }
         }));
     }
 }
 
-/// Answers the queries of one connection, until the client closes it or is idle for too long, or the resolver stops.
+/// Serves queries on a TCP connection until the client disconnects or times out, or the resolver stops.
 async fn serve_connection(
     mut stream: TcpStream,
     resolver: &Resolver,

@@ -1,5 +1,5 @@
-//! Looks up a name as a container's program does, from the network namespace of the calling thread: by UDP, and by TCP if the
-//! answer was truncated. It serves to check that containers can resolve names.
+//! Minimal stub resolver, used to verify that DNS works inside containers. Queries from the calling thread's network
+//! namespace over UDP and retries over TCP if the response is truncated.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -9,13 +9,14 @@ use std::time::Duration;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 
-/// The address of every container's resolver.
+/// Address of the embedded resolver inside each container.
 pub const SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
-/// Size of the buffer for answers, which is larger than any answer.
+/// Receive buffer size in bytes, large enough for any UDP response.
 const BUFFER_SIZE: usize = 4096;
 
-/// The IPv4 addresses of `name`, which are none if it does not exist. Each step takes up to `timeout`.
+/// Resolves `name` to its IPv4 addresses. Returns an empty set if the name does not exist. `timeout` applies to each
+/// network operation.
 pub fn resolve(
     server: SocketAddr,
     name: &str,
@@ -52,7 +53,7 @@ fn query_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<
     Message::from_vec(&reply[..length]).map_err(io::Error::other)
 }
 
-/// Messages have their lengths before them (RFC 1035 §4.2.2).
+/// Sends a query over TCP, using length-prefixed framing (RFC 1035 §4.2.2).
 fn query_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
     let mut stream = TcpStream::connect_timeout(&server, timeout)?;
     stream.set_read_timeout(Some(timeout))?;

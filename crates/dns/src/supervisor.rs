@@ -1,5 +1,5 @@
-//! Keeps the process `swarmd-dns` running, which resolves names for this node's containers, and gives it the zones of the
-//! networks and the sockets of the containers. The process outlives the daemon, and the daemon may outlive the process.
+//! Supervises the `swarmd-dns` process and provides it with the network zones and container sockets. The daemon and the
+//! DNS server can restart independently.
 
 mod process;
 mod state;
@@ -18,32 +18,32 @@ use self::state::{ResolverState, SEPARATOR};
 use crate::protocol::WorkerSpec;
 use crate::{Zone, ZoneChange};
 
-/// How the process is started and where it is found.
+/// Configuration for starting and locating the DNS server process.
 #[derive(Debug, Clone)]
 pub struct DnsProcessConfig {
-    /// Program and arguments. The path of its socket is added as the last one.
+    /// Binary and arguments. The control socket path is appended as the last argument.
     pub command: Vec<OsString>,
-    /// Folder of the socket.
+    /// Directory containing the control socket.
     pub dir: PathBuf,
 }
 
-/// Controls the resolver of this node's containers. Clones share it.
+/// Handle to the DNS server on this node. Clones share the same state.
 #[derive(Clone)]
 pub struct Supervisor {
-    /// Locked only on threads that may block, because each change waits for the process.
+    /// Must only be locked on blocking threads, because every update waits for the server to respond.
     state: Arc<Mutex<ResolverState>>,
     process_exited: Arc<Notify>,
 }
 
 impl Supervisor {
-    /// Takes over the process of an earlier daemon. If it does not work with this one, it is ended, and the containers get other
-    /// sockets.
+    /// Reattaches to the server started by a previous daemon. If that fails, the server is stopped and the containers
+    /// are given new sockets.
     pub async fn open(config: DnsProcessConfig) -> io::Result<Self> {
         let process_exited = Arc::new(Notify::new());
         let notify = process_exited.clone();
         let open = move || {
             ResolverState::open(config.clone(), notify.clone()).or_else(|error| {
-                tracing::warn!(%error, "could not take over the resolver of an earlier daemon");
+                tracing::warn!(%error, "failed to reattach to existing DNS server");
                 process::stop_all(&config.dir)?;
                 ResolverState::open(config, notify)
             })
@@ -52,13 +52,13 @@ impl Supervisor {
         Ok(Self { state: Arc::new(Mutex::new(state)), process_exited })
     }
 
-    /// Sets all names of a network.
+    /// Replaces the zone for a network.
     pub async fn set_zone(&self, network: &str, zone: Zone) -> io::Result<()> {
         let network = network.to_owned();
         self.with_state(move |state| state.set_zone(network, zone)).await
     }
 
-    /// Changes some names of a network.
+    /// Applies an incremental update to the zone for a network.
     pub async fn change_zone(&self, network: &str, change: ZoneChange) -> io::Result<()> {
         let network = network.to_owned();
         self.with_state(move |state| state.change_zone(&network, change)).await
@@ -69,18 +69,18 @@ impl Supervisor {
         self.with_state(move |state| state.remove_zone(&network)).await
     }
 
-    /// Ids of the networks that have names.
+    /// Returns the IDs of all networks that have a zone.
     pub async fn networks(&self) -> Vec<String> {
         self.with_state(|state| Ok(state.networks())).await.unwrap_or_default()
     }
 
-    /// Does `work` for a task's container from now on. Returns false if there are no sockets for it yet.
+    /// Starts a worker for a task's container. Returns `false` if its sockets have not been set yet.
     pub async fn serve(&self, task: &str, spec: WorkerSpec) -> io::Result<bool> {
         let name = worker_name(task, &spec);
         self.with_state(move |state| state.serve(name, spec)).await
     }
 
-    /// Changes the work that is done for a container. Does nothing if the container is gone.
+    /// Updates the configuration of a container's worker. Has no effect if the container no longer exists.
     pub async fn update(&self, task: &str, spec: WorkerSpec) -> io::Result<()> {
         let name = worker_name(task, &spec);
         self.with_state(move |state| state.update(&name, spec)).await
@@ -96,23 +96,23 @@ impl Supervisor {
         self.with_state(move |state| state.set_sockets(&name, sockets)).await
     }
 
-    /// Ends all work for a task.
+    /// Stops all workers for a task.
     pub async fn remove_task(&self, task: &str) -> io::Result<()> {
         let task = task.to_owned();
         self.with_state(move |state| state.remove_task(&task)).await
     }
 
-    /// Checks that the process runs and has everything, and repairs that. Returns the tasks that need new sockets.
+    /// Verifies that the server is running and up to date, and repairs it if necessary. Returns the tasks that need new sockets.
     pub async fn check(&self) -> io::Result<HealthCheck> {
         self.with_state(ResolverState::check).await
     }
 
-    /// How many questions containers have asked since the process began.
+    /// Returns the number of queries received since the server started.
     pub async fn query_count(&self) -> io::Result<u64> {
         self.with_state(ResolverState::query_count).await
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits until the server exits unexpectedly.
     pub async fn wait_for_exit(&self) {
         self.process_exited.notified().await;
     }
@@ -127,7 +127,7 @@ impl Supervisor {
     }
 }
 
-/// The name under which the process knows a piece of work: the task, and for a relay the port too.
+/// Returns the name that identifies a worker: the task ID, followed by the port for a relay.
 fn worker_name(task: &str, spec: &WorkerSpec) -> String {
     match spec {
         WorkerSpec::Resolver(_) => task.to_owned(),
@@ -135,7 +135,7 @@ fn worker_name(task: &str, spec: &WorkerSpec) -> String {
     }
 }
 
-/// Ends the process whose socket is in `dir`, if there is one, when the node leaves its cluster.
+/// Stops any server with a control socket in `dir`. Called when the node leaves the cluster.
 pub async fn stop_server(dir: &Path) -> io::Result<()> {
     let dir = dir.to_owned();
     let result = tokio::task::spawn_blocking(move || process::stop_all(&dir)).await;

@@ -1,4 +1,4 @@
-//! The names of one network.
+//! DNS records for a single network.
 
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -7,14 +7,13 @@ use imbl::HashMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// Takes the place of a stack name for names that every container can resolve, but only if none of
-/// its networks has the name otherwise. It is not a valid stack name.
+/// Pseudo stack name for fallback records, which any container can resolve if none of its networks has another record
+/// with that name. Not a valid stack name.
 pub const FALLBACK_STACK: &str = "*";
 
-/// The names of one network with their addresses, the names of addresses for PTR queries, and the ports of services for SRV
-/// queries. Clones are cheap: they share their contents.
+/// Address, PTR and SRV records for a single network. Cloning is cheap because the contents are shared.
 ///
-/// All names are in lower case, without a final dot.
+/// All names are lowercase and have no trailing dot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
     network: String,
@@ -27,50 +26,50 @@ pub struct Zone {
     is_fallback: bool,
 }
 
-/// The difference between two zones of the same network. Most changes concern a few names among thousands.
+/// An incremental update to a [`Zone`]. Most updates affect only a few records out of thousands.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneChange {
-    /// Addresses of names.
+    /// Address records.
     pub names: Entries<String, Vec<IpAddr>>,
-    /// Names of attached containers.
+    /// Records for attached containers.
     pub attached: Entries<String, Claim>,
-    /// Names of addresses.
+    /// PTR records.
     pub reverse: Entries<IpAddr, String>,
-    /// The ports of services.
+    /// SRV records.
     pub servers: Entries<String, Vec<SrvRecord>>,
-    /// Changes of the names that only containers of one stack have.
+    /// Updates to stack-scoped records, by stack name.
     pub stacks: Vec<(String, ZoneChange)>,
 }
 
-/// New values; none where the entry was removed.
+/// Updated entries. A value of `None` removes the entry.
 type Entries<K, V> = Vec<(K, Option<V>)>;
 
-/// A name of standalone containers that are attached to a cluster network. Their node chooses it, so it resolves only if no
-/// service or task in any of the client's networks has the name.
+/// A name claimed by standalone containers attached to a cluster network. Because the node chooses the name, it resolves
+/// only if no service or task on any of the client's networks uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// If several networks have the name, the lowest rank wins.
+    /// Priority if the name is claimed on multiple networks. The lowest rank takes precedence.
     pub rank: u64,
-    /// The containers' addresses.
+    /// IP addresses of the containers.
     pub addresses: Vec<IpAddr>,
 }
 
-/// A port of a service.
+/// An SRV record for a service port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SrvRecord {
-    /// The name in the same zone that has the port.
+    /// Target host name, within the same zone.
     pub host: String,
-    /// The port number.
+    /// Port number.
     pub port: u16,
 }
 
 impl Zone {
-    /// An empty zone of the network called `network` (its name, not its id).
+    /// Creates an empty zone. `network` is the network name, not its ID.
     pub fn new(network: &str) -> Self {
         Self { network: normalize_name(network), ..Self::default() }
     }
 
-    /// Adds an address to a name, unless it has it.
+    /// Adds an address record for `name`, ignoring duplicates.
     pub fn insert(&mut self, name: &str, address: IpAddr) {
         let addresses = self.names.entry(normalize_name(name)).or_default();
         if !addresses.contains(&address) {
@@ -78,18 +77,17 @@ impl Zone {
         }
     }
 
-    /// Adds a name without an address, so that queries for it are not forwarded. A service has one while none of its tasks is
-    /// ready.
+    /// Adds a name with no addresses, so that queries for it are not forwarded. Used for services with no ready tasks.
     pub fn declare(&mut self, name: &str) {
         self.names.entry(normalize_name(name)).or_default();
     }
 
-    /// Sets the name of an address. PTR queries are answered with `<name>.<network>`.
+    /// Sets the PTR record for `address`. Queries return `<name>.<network>`.
     pub fn insert_reverse(&mut self, address: IpAddr, name: &str) {
         self.reverse.insert(address, normalize_name(name));
     }
 
-    /// Adds a host and port to `name`, which has the form `_port._protocol.service`.
+    /// Adds an SRV record. `name` has the form `_port._protocol.service`.
     pub fn insert_srv(&mut self, name: &str, host: &str, port: u16) {
         let server = SrvRecord { host: normalize_name(host), port };
         let servers = self.servers.entry(normalize_name(name)).or_default();
@@ -98,12 +96,12 @@ impl Zone {
         }
     }
 
-    /// Adds a subnet of the network. PTR queries for its addresses are never forwarded.
+    /// Adds a subnet. PTR queries for addresses in the subnet are never forwarded.
     pub fn insert_subnet(&mut self, subnet: IpNet) {
         self.subnets.push(subnet);
     }
 
-    /// Applies a change, whose names must be [`normalised`].
+    /// Applies an incremental update. Names must already be normalized with [`normalize_name`].
     pub fn apply(&mut self, change: ZoneChange) {
         apply(&mut self.names, change.names);
         apply(&mut self.attached, change.attached);
@@ -120,48 +118,48 @@ impl Zone {
         }
     }
 
-    /// The names that only containers of one stack have, by stack. Several stacks in a network may use the same names.
+    /// Returns the stack-scoped zones by stack name. Different stacks on the same network may use the same names.
     pub fn stacks(&self) -> impl Iterator<Item = (&String, &Zone)> {
         self.stacks.iter()
     }
 
-    /// Whether this zone holds the names of [`FALLBACK_STACK`].
+    /// Returns whether this is the [`FALLBACK_STACK`] zone.
     pub fn is_fallback(&self) -> bool {
         self.is_fallback
     }
 
-    /// The network's name in lower case.
+    /// Returns the lowercase network name.
     pub fn network(&self) -> &str {
         &self.network
     }
 
-    /// The addresses of a name, which must be in lower case. None if the name does not exist.
+    /// Returns the addresses for a lowercase name, or `None` if the name does not exist.
     pub fn addresses(&self, name: &str) -> Option<&[IpAddr]> {
         self.names.get(name).map(Vec::as_slice)
     }
 
-    /// Returns the attached containers' claim to a name, which must be in lower case.
+    /// Returns the attached containers' claim for a lowercase name.
     pub fn attached(&self, name: &str) -> Option<&Claim> {
         self.attached.get(name)
     }
 
-    /// The hosts and ports of `_port._protocol.service`, which must be in lower case.
+    /// Returns the SRV records for a lowercase `_port._protocol.service` name.
     pub fn srv_records(&self, name: &str) -> Option<&[SrvRecord]> {
         self.servers.get(name).map(Vec::as_slice)
     }
 
-    /// Whether the address is in a subnet of the network.
+    /// Returns whether `address` is in one of the network's subnets.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// The name of an address.
+    /// Returns the name assigned to `address`.
     pub fn reverse_lookup(&self, address: IpAddr) -> Option<&str> {
         self.reverse.get(&address).map(String::as_str)
     }
 }
 
-/// A name in lower case, without a final dot.
+/// Converts a name to lowercase and strips trailing dots.
 pub fn normalize_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

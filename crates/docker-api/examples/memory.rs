@@ -1,6 +1,6 @@
-//! Measures what Docker's API adds to the memory of a daemon where nobody uses it. Prints a line for `cargo xtask bench api`: its
-//! name, unit and value, with tabs between. Needs root, as the engine does.
-#![allow(clippy::expect_used, reason = "a measurement ends where it fails")]
+//! Measures the memory overhead of the Docker API in an idle daemon. Prints a tab-separated line (name, unit, value) for
+//! `cargo xtask bench api`. Requires root to open the engine.
+#![allow(clippy::expect_used, reason = "benchmarks abort on failure")]
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -19,18 +19,20 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 
-/// A host has this many: its own and two for tasks.
+/// Number of API sockets on a host: one for the host and two for tasks.
 const SOCKETS: usize = 3;
 const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("failed to create temp directory");
     let engine = engine(dir.path()).await;
     let before = pss_kib();
     let cancel = CancellationToken::new();
     let no_cluster = tower::service_fn(|_: Request<Body>| async {
-        Ok::<_, Infallible>(Status::failed_precondition("in no cluster").into_http())
+        Ok::<_, Infallible>(
+            Status::failed_precondition("node is not part of a cluster").into_http(),
+        )
     });
     let containers = containers(dir.path(), &engine, &cancel).await;
     let system_info = system_info(dir.path());
@@ -39,28 +41,30 @@ async fn main() {
     let server = ApiServer::new(api, Arc::new(move |_| client.clone()));
     let paths = (0..SOCKETS).map(|number| dir.path().join(number.to_string()));
     for path in paths {
-        let listener = UnixListener::bind(&path).expect("a socket");
+        let listener = UnixListener::bind(&path).expect("failed to bind socket");
         let socket = Socket { listener, access: Access::Full };
         tokio::spawn(server.clone().serve(socket, cancel.clone()));
-        // The server has begun when it takes a connection.
-        drop(UnixStream::connect(&path).await.expect("it listens"));
+        // Connect once to ensure that the server has started.
+        drop(UnixStream::connect(&path).await.expect("failed to connect to API socket"));
         tokio::task::yield_now().await;
     }
     let added = pss_kib().saturating_sub(before);
-    println!("memory of Docker's API in an idle daemon\tMB\t{:.2}", f64::from(added) / KIB_PER_MB);
+    println!("Docker API memory in an idle daemon\tMB\t{:.2}", f64::from(added) / KIB_PER_MB);
 }
 
 async fn containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
     let config = ContainersConfig {
         engine: engine.clone(),
-        net: Box::new(|| Box::pin(async { Err("nobody needs a network here".to_owned()) })),
+        net: Box::new(|| {
+            Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
+        }),
         dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("names") },
         cluster: Box::new(NoCluster),
         networks: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),
         cancel: cancel.clone(),
     };
-    Containers::open(config).await.expect("containers")
+    Containers::open(config).await.expect("failed to open container manager")
 }
 
 async fn engine(dir: &Path) -> Engine {
@@ -71,7 +75,7 @@ async fn engine(dir: &Path) -> Engine {
         cgroup_parent: "swarmd-measure".into(),
         registries: RegistryAccess::default(),
     };
-    Engine::open(config).await.expect("an engine")
+    Engine::open(config).await.expect("failed to open engine")
 }
 
 fn system_info(dir: &Path) -> SystemInfo {
@@ -89,9 +93,10 @@ fn system_info(dir: &Path) -> SystemInfo {
     }
 }
 
-/// The memory of this process.
+/// Returns the proportional set size of this process in KiB.
 fn pss_kib() -> u32 {
-    let text = std::fs::read_to_string("/proc/self/smaps_rollup").expect("a kernel that tells it");
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).expect("its share");
-    line.trim().trim_end_matches(" kB").parse().expect("a number of KiB")
+    let text =
+        std::fs::read_to_string("/proc/self/smaps_rollup").expect("failed to read smaps_rollup");
+    let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).expect("missing Pss field");
+    line.trim().trim_end_matches(" kB").parse().expect("invalid Pss value")
 }

@@ -1,5 +1,5 @@
-//! Access levels of the Docker API. Read-only access is an allow-list of routes: a route that is not listed here is denied.
-//! [`crate::redact`] removes sensitive fields from the responses of the listed ones.
+//! Access levels for the Docker API. Read-only access uses an allowlist, so unlisted routes are denied.
+//! [`crate::redact`] removes sensitive fields from the responses of allowed routes.
 
 use std::sync::Arc;
 
@@ -17,32 +17,32 @@ use crate::error::Error;
 use crate::route_pattern;
 use crate::user::User;
 
-/// What clients of a socket may do.
+/// Access level granted to the clients of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Everything that the daemon can: as good as root on every node.
+    /// Unrestricted access, equivalent to root on every node.
     Full,
-    /// Look at what there is.
+    /// Read-only access.
     ReadOnly,
 }
 
-/// What clients get, by what they may do.
+/// Routers for each access level.
 #[derive(Clone)]
 pub struct Routers {
     pub full: Router,
     pub read_only: Router,
-    /// For a client whom the managers know, who speaks for himself.
+    /// Builds a router that acts on behalf of an authenticated user.
     pub per_user: Arc<dyn Fn(User) -> Router + Send + Sync>,
 }
 
 impl Routers {
-    /// Those for clients with this access, or for `user`, who gets no more than that.
+    /// Selects the router for a connection. `access` is an upper bound on the permissions of `user`.
     pub fn select(self, access: Access, user: Option<User>) -> Router {
         let is_viewer = |user: &User| user.client.role() == ClientRole::Viewer;
         let is_read_only = access == Access::ReadOnly || user.as_ref().is_some_and(is_viewer);
         match user {
             Some(user) if is_read_only => {
-                // Whoever is refused something is named.
+                // Attach the user so that denied requests can be attributed.
                 Router::new().fallback_service(self.read_only).layer(Extension(user))
             }
             None if is_read_only => self.read_only,
@@ -52,7 +52,7 @@ impl Routers {
     }
 }
 
-/// The routes that read-only clients and operators may `GET`, as patterns of [`route_pattern`].
+/// Routes that read-only clients and operators may `GET`, in [`route_pattern`] syntax.
 const READ_ONLY_ROUTES: &[&str] = &[
     "/_ping",
     "/configs",
@@ -88,7 +88,7 @@ const READ_ONLY_ROUTES: &[&str] = &[
     "/volumes/*",
 ];
 
-/// Refuses what a read-only socket does not give.
+/// Middleware that denies requests that are not on the read-only allowlist.
 pub async fn enforce_read_only(
     State(api): State<Api>,
     mut request: Request,
@@ -109,7 +109,7 @@ pub async fn enforce_read_only(
     Error::new(StatusCode::FORBIDDEN, message).into_response()
 }
 
-/// Returns whether the request is on the read-only allow-list. `path` is not decoded: encoded literals never match.
+/// Returns whether the request is on the read-only allowlist. `path` is not percent-decoded, so encoded literals never match.
 pub fn is_read_only_route(method: &Method, path: &str) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
         && READ_ONLY_ROUTES.iter().any(|route| route_pattern::capture(route, path).is_some())

@@ -1,4 +1,4 @@
-//! What every route works with: the cluster, the node's engine, past events, and what the daemon says of itself.
+//! State shared by all route handlers: cluster client, local engine, event history and system information.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,43 +20,43 @@ use crate::execs::Execs;
 use crate::service_cache::ServiceCache;
 use crate::user::User;
 
-/// The folder of what commands of builds keep for later builds.
+/// Directory for build cache mounts, relative to the state directory.
 const BUILD_CACHE_DIR: &str = "build-caches";
 
-/// What the daemon says of itself.
+/// Information about the daemon and its host.
 pub struct SystemInfo {
-    /// Of the daemon, the same for as long as it keeps its state.
+    /// Daemon ID. Stable for the lifetime of the state directory.
     pub id: String,
-    /// Version of the daemon.
+    /// Daemon version.
     pub version: String,
-    /// Release of the kernel.
+    /// Kernel release.
     pub kernel: String,
-    /// Name and version of the host's distribution, such as `Debian GNU/Linux 12 (bookworm)` and `12`.
+    /// Host distribution name and version, such as `Debian GNU/Linux 12 (bookworm)` and `12`.
     pub distribution: [String; 2],
-    /// Where the daemon keeps its state.
+    /// State directory of the daemon.
     pub root: PathBuf,
-    /// File system that has it.
+    /// Filesystem type of the state directory.
     pub filesystem: String,
-    /// Networks and names of registries that may do without TLS.
+    /// Registry subnets and hostnames for which TLS is optional.
     pub insecure_registries: Vec<String>,
-    /// What the node tells the managers of itself, as it is now.
+    /// Returns the current node description, as reported to the managers.
     pub describe: Box<dyn Fn() -> NodeDescription + Send + Sync>,
-    /// What the node has to do for its cluster, as it is now.
+    /// Returns the node's current assignments.
     pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
-    /// Is told what users do with the node's engine. An empty user is whoever may use its sockets.
+    /// Records an audit event for an engine operation. An empty user indicates an unauthenticated local socket client.
     pub record_audit: Box<dyn Fn(AuditEvent) + Send + Sync>,
 }
 
-/// What a node has to do, as it knows by itself: workers cannot ask for it.
+/// Local view of the node's assignments. Required on workers, which cannot query the managers.
 #[derive(Debug, Default)]
 pub struct NodeAssignments {
-    /// With their newest statuses.
+    /// Assigned tasks with their latest status.
     pub tasks: Vec<Arc<Task>>,
-    /// Those that the tasks are in.
+    /// Networks used by the assigned tasks.
     pub networks: Vec<Network>,
 }
 
-/// Cheap to clone: every request has one.
+/// Shared handler state. Cheap to clone, because each request holds a copy.
 #[derive(Clone)]
 pub struct Api {
     client: Client,
@@ -68,18 +68,18 @@ pub struct Api {
     events: Events,
     execs: Execs,
     service_cache: ServiceCache,
-    /// The same cache for restricted callers, whose specs are redacted.
+    /// Separate cache for restricted callers, which receive redacted specs.
     redacted_service_cache: ServiceCache,
-    /// Whether this serves read-only connections.
+    /// Whether this instance serves read-only connections.
     is_read_only: bool,
     stopping: CancellationToken,
-    /// Who asks, if the managers know. `client` speaks in his name.
+    /// Authenticated user, if any. `client` impersonates this user.
     user: Option<Arc<User>>,
 }
 
 impl Api {
-    /// Swarm's calls go through `client`. Streams end when `stopping` is cancelled. Must be called on the runtime: events are
-    /// gathered from now on.
+    /// Creates the API state. Swarm requests use `client`, and streams are closed when `stopping` is canceled. Must be
+    /// called within a Tokio runtime, because it starts collecting events.
     pub fn new(
         client: Client,
         engine: Engine,
@@ -117,12 +117,12 @@ impl Api {
         }
     }
 
-    /// The same for `user`, in whose name `client` speaks.
+    /// Returns a copy that acts on behalf of `user`. `client` must impersonate that user.
     pub fn for_user(&self, user: User, client: Client) -> Self {
         Api { client: client.with_replica_reads(), user: Some(Arc::new(user)), ..self.clone() }
     }
 
-    /// The same for read-only connections. Its `client` still has full access, so routes must redact what they return.
+    /// Returns a copy for read-only connections. Its `client` still has full access, so handlers must redact their responses.
     pub fn read_only(&self) -> Self {
         Api { is_read_only: true, ..self.clone() }
     }
@@ -132,12 +132,12 @@ impl Api {
         self.is_read_only || self.user().is_some_and(|user| !user.is_admin())
     }
 
-    /// Who asks, if the managers know.
+    /// Returns the authenticated user, if any.
     pub fn user(&self) -> Option<&User> {
         self.user.as_deref()
     }
 
-    /// Asks for the cluster's objects, over a change of leader: `ask!(api, get_service, request)?`.
+    /// Calls the control API, retrying across leader changes. Usually invoked as `ask!(api, get_service, request)?`.
     pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
@@ -146,42 +146,43 @@ impl Api {
         Ok(self.client.call(method, attempt).await?)
     }
 
-    /// The daemon's other services: the node itself, images, volumes, logs, changes. See [`Api::explain`] for their errors.
+    /// Returns the client for the daemon's other gRPC services (node, images, volumes, logs, watch). Convert its errors
+    /// with [`Api::explain`].
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Why a call of [`Api::client`] failed: a node that is no manager explains more than the answer does.
+    /// Converts an error from [`Api::client`], adding details if this node is not a manager.
     pub async fn explain(&self, status: Status) -> Error {
         self.client.classify_error(status).await.into()
     }
 
-    /// Containers, images and volumes of this node.
+    /// Returns the engine that manages local containers, images and volumes.
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    /// Those of this node's containers that belong to no task, and its own networks.
+    /// Returns the manager for standalone containers and node-local networks.
     pub fn containers(&self) -> &Containers {
         &self.containers
     }
 
-    /// Builds images.
+    /// Returns the image builder.
     pub fn builder(&self) -> &Builder {
         &self.builder
     }
 
-    /// Answers clients that build by BuildKit's protocol.
+    /// Returns the BuildKit protocol server.
     pub fn buildkit(&self) -> &Buildkit {
         &self.buildkit
     }
 
-    /// What happened, and happens.
+    /// Returns the event bus.
     pub fn events(&self) -> &Events {
         &self.events
     }
 
-    /// Tells that a client has done something with a container.
+    /// Emits an event for a client action on a container.
     pub fn emit_container_event(
         &self,
         container: &ContainerState,
@@ -193,27 +194,27 @@ impl Api {
             .emit(attributes.iter().fold(event, |event, (key, value)| event.with(key, value)));
     }
 
-    /// Commands that clients run in containers.
+    /// Returns the store of exec instances.
     pub fn execs(&self) -> &Execs {
         &self.execs
     }
 
-    /// Services as they were shown last.
+    /// Returns the cache of serialized services for the caller's access level.
     pub fn service_cache(&self) -> &ServiceCache {
         if self.is_restricted() { &self.redacted_service_cache } else { &self.service_cache }
     }
 
-    /// What the daemon says of itself.
+    /// Returns information about the daemon and its host.
     pub fn system_info(&self) -> &SystemInfo {
         &self.system_info
     }
 
-    /// Is cancelled when the daemon stops.
+    /// Returns the token that is canceled on daemon shutdown.
     pub fn stopping(&self) -> &CancellationToken {
         &self.stopping
     }
 
-    /// The body of an answer that goes on until `pieces` or the daemon end.
+    /// Creates a streaming response body that closes when `chunks` is exhausted or the daemon shuts down.
     pub fn stream<S>(&self, chunks: S) -> Body
     where
         S: Stream<Item = Bytes> + Send + 'static,

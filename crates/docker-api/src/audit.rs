@@ -51,7 +51,7 @@ impl Audit {
         }
     }
 
-    /// Leaves the event to the gRPC service that the handler calls next.
+    /// Delegates recording to the gRPC service that the handler calls next.
     pub fn delegate(&self) {
         self.0.lock().is_delegated = true;
     }
@@ -65,7 +65,7 @@ impl<S: Sync> FromRequestParts<S> for Audit {
     }
 }
 
-/// Response extension with the final status of an operation that continues in the response body. The first value set counts.
+/// Response extension with the final status of an operation that continues in the response body. Only the first value is stored.
 #[derive(Debug, Clone, Default)]
 pub struct StreamStatus(Arc<OnceLock<StatusCode>>);
 
@@ -80,7 +80,7 @@ impl StreamStatus {
 #[derive(Debug, Clone, Copy)]
 struct Handled;
 
-/// The event of a request in progress. It is recorded on drop, so also if the client disconnects.
+/// The audit event of an in-flight request. Recorded on drop, even if the client disconnects.
 struct PendingEvent {
     api: Api,
     event: AuditEvent,

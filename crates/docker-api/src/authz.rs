@@ -1,5 +1,5 @@
-//! What an operator may do with the engine of a node: work in the containers of its stacks' services. What concerns the cluster's
-//! objects is passed on in the operator's name, and judged by the managers.
+//! Authorization of operator requests to the local engine. Operators may only access containers of services in their own
+//! stacks. Requests for cluster objects are forwarded on the operator's behalf and authorized by the managers.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::user::User;
 
-/// Kinds of objects that are the cluster's alone.
+/// Object types that exist only at cluster scope.
 const CLUSTER_OBJECTS: [&str; 3] = ["configs", "secrets", "services"];
-/// Container endpoints that only signal or wait for the container.
+/// Container endpoints that only signal or wait for a container.
 const LIFECYCLE_ENDPOINTS: [&str; 4] = ["kill", "restart", "stop", "wait"];
-/// Container endpoints that reach its processes, files or network, and with them its host access.
+/// Container endpoints that expose a container's processes, files or network, and therefore any host access it has.
 const ACCESS_ENDPOINTS: [&str; 6] =
     ["archive", "attach", "exec", "export", "port-forward", "resize"];
 
 impl Api {
-    /// Refuses an operator what concerns this node and not the cluster.
+    /// Denies the node-local `action` if the caller is an operator.
     pub fn deny_operator(&self, action: &str) -> Result<()> {
         match self.user().filter(|user| !user.is_admin()) {
             Some(user) => Err(user.permission_denied(action)),
@@ -31,33 +31,33 @@ impl Api {
         }
     }
 
-    /// Returns the task of a container if `user` may change its service.
+    /// Returns a container's task if `user` is allowed to modify its service.
     fn authorized_task(&self, user: &User, container: &str) -> Result<Arc<Task>> {
         let not_found = |_| Error::not_found(format!("No such container: {container}"));
         let state = self.engine().inspect(container).map_err(not_found)?;
         let id = state.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-        // The stack comes from the managers' assignment: users choose a container's labels.
+        // Use the stack from the task assignment, because container labels are user-controlled.
         let task =
             (self.system_info().assignments)().tasks.into_iter().find(|task| Some(&task.id) == id);
         task.filter(|task| user.client.may_change_object(task.service_annotations.as_ref()))
             .ok_or_else(|| user.permission_denied(&format!("container {}", state.name)))
     }
 
-    /// Denies entry to a container of another stack, or with host access. The task's own spec
-    /// decides, because the service may have changed since the task was created.
+    /// Denies access to a container that belongs to another stack or has host access. Checks the task spec, because the
+    /// service may have changed since the task was created.
     fn check_access(&self, user: &User, container: &str) -> Result<()> {
         let task = self.authorized_task(user, container)?;
         let Some(access) = task.spec.as_deref().and_then(grant::host_access) else { return Ok(()) };
         let (name, client) = (task.full_name(), &user.client.name);
         let message = format!(
-            "container {name} has {access}: entering it requires an admin, and client {client} is \
-             an operator"
+            "container {name} has {access}: accessing it requires the admin role, but client \
+             {client} is an operator"
         );
         Err(Error::new(StatusCode::FORBIDDEN, message))
     }
 }
 
-/// Refuses an operator what is beyond his role.
+/// Middleware that denies requests not permitted for the operator role.
 pub async fn authorize(State(api): State<Api>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     match api.user().map_or(Ok(()), |user| check(&api, user, method, path)) {
@@ -76,7 +76,7 @@ fn check(api: &Api, user: &User, method: &Method, path: &str) -> Result<()> {
         RequestKind::Access(name) => api.check_access(user, name),
         RequestKind::Exec(id) => {
             let exec = api.execs().get(id)?;
-            // An admin may have created it, and its id is visible in the container's state.
+            // The exec may have been created by an admin, and its ID is visible in the container state.
             if exec.config.command.privileged {
                 return Err(user.permission_denied("a privileged command"));
             }
@@ -86,16 +86,16 @@ fn check(api: &Api, user: &User, method: &Method, path: &str) -> Result<()> {
     }
 }
 
-/// What a call that is more than a look is about.
+/// Classification of a request that is not read-only.
 #[derive(Debug, PartialEq)]
 enum RequestKind<'a> {
-    /// The managers judge it.
+    /// Authorized by the managers.
     Cluster,
-    /// A [`LIFECYCLE`] endpoint of this container.
+    /// A request to one of the [`LIFECYCLE_ENDPOINTS`] of the named container.
     Lifecycle(&'a str),
-    /// An [`ENTRY`] endpoint of this container.
+    /// A request to one of the [`ACCESS_ENDPOINTS`] of the named container.
     Access(&'a str),
-    /// A command in a container, by its id.
+    /// A request for the exec instance with the given ID.
     Exec(&'a str),
     Other,
 }
@@ -104,7 +104,7 @@ impl<'a> RequestKind<'a> {
     fn classify(method: &Method, path: &'a str) -> Self {
         let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
         match parts[..] {
-            // An encoded name could be read as another one further on.
+            // Reject percent-encoded paths, which could decode to a different name in the handler.
             _ if path.contains('%') => Self::Other,
             ["containers", name, verb] if LIFECYCLE_ENDPOINTS.contains(&verb) => {
                 Self::Lifecycle(name)
@@ -113,7 +113,7 @@ impl<'a> RequestKind<'a> {
             ["exec", id, _] => Self::Exec(id),
             ["auth"] if *method == Method::POST => Self::Cluster,
             ["distribution", ..] if *method == Method::GET => Self::Cluster,
-            // Those of a node are refused where they are told from the cluster's.
+            // The handlers deny operations on node-local networks.
             ["networks", "create"] => Self::Cluster,
             ["networks", _] if *method == Method::DELETE => Self::Cluster,
             [kind, ..] if CLUSTER_OBJECTS.contains(&kind) => Self::Cluster,

@@ -1,4 +1,4 @@
-//! A container as clients ask for it: the body of `/containers/create`.
+//! Parses the request body of `/containers/create`.
 
 pub mod devices;
 mod limits;
@@ -21,26 +21,26 @@ use crate::fields::Fields;
 pub use limits::parse_resources;
 pub use network::parse_endpoint;
 
-/// Keys of `Config` that are shown as they were asked for.
+/// `Config` keys that inspect returns exactly as specified in the request.
 const ECHOED_CONFIG_KEYS: &[&str] =
     &["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce", "StopTimeout"];
 
-/// What a client wants.
+/// A parsed container create request.
 #[derive(Debug, Default)]
 pub struct ContainerCreate {
     pub spec: ContainerSpec,
     pub settings: Settings,
-    /// The networks that it is to be in, by name or id.
+    /// Networks to connect to, by name or ID.
     pub endpoints: Vec<(String, Endpoint)>,
-    /// Folders of the host that are to be mounted and do not exist.
+    /// Bind mount source directories that do not exist on the host.
     pub missing_sources: Vec<PathBuf>,
-    /// Containers whose volumes it gets too, and whether it may only read them.
+    /// Containers to inherit volumes from, each with a read-only flag.
     pub volumes_from: Vec<(String, bool)>,
-    /// Devices by what their vendors describe.
+    /// CDI and GPU device requests.
     pub devices: Vec<devices::DeviceRequest>,
 }
 
-/// Reads the body. `name` is that of the container, which may be empty.
+/// Parses the request body. `name` is the container name and may be empty.
 pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let request = echoed_request(&body);
     let mut host = body.object("HostConfig")?;
@@ -73,12 +73,12 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     Ok(ContainerCreate { spec, settings, endpoints, missing_sources, volumes_from, devices })
 }
 
-/// What is shown of the request as it was.
+/// Extracts the parts of the request that inspect returns verbatim.
 fn echoed_request(body: &Fields) -> Value {
     let config: BTreeMap<&str, &Value> =
         ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
     let mut host = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
-    // Clients of Docker's first versions have it there.
+    // Early Docker clients send `Runtime` at the top level.
     if let (Some(runtime), Some(host)) = (body.peek("Runtime"), host.as_object_mut()) {
         host.entry("Runtime").or_insert_with(|| runtime.clone());
     }
@@ -100,7 +100,7 @@ fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
         name: validate_name(name.trim_start_matches('/'))?,
         labels: body.map("Labels")?,
         image,
-        // A single empty text stands for none.
+        // `[""]` clears the entrypoint.
         entrypoint: entrypoint.map(|mut args| {
             args.retain(|arg| !arg.is_empty());
             args
@@ -120,12 +120,12 @@ fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
     })
 }
 
-/// Seconds; fewer than none are a long time.
+/// Converts a stop timeout in seconds. Negative values are treated as effectively unlimited.
 fn stop_timeout(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX)))
 }
 
-/// Names are what Docker allows, so that they are safe wherever they are shown.
+/// Validates a container name against Docker's rules, which ensure that it is safe to display.
 pub fn validate_name(name: &str) -> Result<String> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let is_valid = name.len() != 1
@@ -136,15 +136,15 @@ pub fn validate_name(name: &str) -> Result<String> {
         return Ok(name.to_owned());
     }
     Err(Error::invalid(format!(
-        "Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 2 to \
-         {NAME_MAX} of them"
+        "Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed (2 to \
+         {NAME_MAX} characters)"
     )))
 }
 
-/// Longest name: what a file may have.
+/// Maximum name length, equal to the file name limit.
 const NAME_MAX: usize = 255;
 
-/// `Healthcheck`
+/// Parses a `Healthcheck` object.
 pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
     let mut time = |key: &str| {
         let time = config.duration(key)?.filter(|time| !time.is_zero());
@@ -162,7 +162,7 @@ pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
     })
 }
 
-/// `RestartPolicy`
+/// Parses a `RestartPolicy` object.
 pub fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
     let max_retries = policy.number::<u32>("MaximumRetryCount")?.unwrap_or(0);
     match policy.string("Name")?.as_str() {
@@ -180,7 +180,7 @@ pub fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
     }
 }
 
-/// All drivers that keep a log on the node are one here.
+/// Parses a `LogConfig` object. All local log drivers share one implementation.
 fn parse_log_config(mut config: Fields) -> Result<LogLimits> {
     let (kind, options) = (config.string("Type")?, config.map("Config")?);
     match kind.as_str() {
@@ -200,7 +200,7 @@ fn parse_log_config(mut config: Fields) -> Result<LogLimits> {
                 limits.max_size = u64::try_from(size).map_err(|_| invalid())?;
             }
             "max-file" => limits.max_files = value.parse().map_err(|_| invalid())?,
-            // They change how the log is written down, not what is in it.
+            // These options affect only how the log is stored, not its content.
             "compress" | "mode" | "max-buffer-size" => {}
             other => return Err(Error::unsupported(&format!("log option {other}"))),
         }

@@ -1,5 +1,5 @@
-//! Bodies that are refused before they were read. Most clients send all of a body before they look at the answer. If nobody read
-//! the rest, the connection would break, and they would never learn why.
+//! Drains the bodies of rejected requests. Most clients send the entire body before reading the response. Without
+//! draining, the connection would break and the client would never receive the error.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,21 +13,21 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// Most bytes that are read in vain: those of a large image.
+/// Maximum number of bytes to drain, enough for a large image.
 const MAX_DRAIN_BYTES: u64 = 16 << 30;
-/// A client that sends nothing for so long does not mean to.
+/// Timeout for each chunk while draining.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The body of a request. Whatever of it is not read before it is dropped is read then, and forgotten.
+/// A request body that reads and discards its remaining data on drop.
 pub struct DrainOnDrop<B: Body<Data = Bytes> + Unpin + Send + 'static = Incoming> {
-    /// `None` when all was read.
+    /// `None` once the body is exhausted.
     body: Option<B>,
-    /// Whether the client sends it only if it is asked to.
+    /// Whether the client waits for `100 Continue` before sending the body.
     expects_continue: bool,
 }
 
 impl DrainOnDrop {
-    /// Puts it in the place of a request's body.
+    /// Wraps the body of `request`.
     pub fn wrap(request: Request<Incoming>) -> Request<Self> {
         let expects_continue = request.headers().contains_key(EXPECT);
         request.map(|body| Self { body: Some(body), expects_continue })
@@ -62,7 +62,7 @@ impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Body for DrainOnDrop<B> {
 impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Drop for DrainOnDrop<B> {
     fn drop(&mut self) {
         let rest = self.body.take().filter(|body| !body.is_end_stream() && !self.expects_continue);
-        // There is no runtime any more when the daemon ends.
+        // The runtime is unavailable during daemon shutdown.
         if let (Some(rest), Ok(_)) = (rest, Handle::try_current()) {
             swarm_budget::spawn(drain(rest));
         }

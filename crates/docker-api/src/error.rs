@@ -1,4 +1,4 @@
-//! Errors as Docker's clients know them: a status that programs act on, and `{"message"}` for people.
+//! Docker-compatible error responses: an HTTP status code and a `{"message"}` body.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
@@ -10,38 +10,38 @@ use swarm_engine::image::ImageError;
 use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 
-/// Why a request was not carried out.
+/// An API error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What clients act on.
+    /// HTTP status code.
     pub status: StatusCode,
-    /// What people read.
+    /// Human-readable error message.
     pub message: String,
-    /// That of a program that could not be run, as a shell has it.
+    /// Shell-style exit code, if a command could not be executed.
     pub exit_code: Option<i32>,
 }
 
-/// What a route gives.
+/// Result type for route handlers.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// Any status.
+    /// Creates an error with the given status code.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Error { status, message: message.into(), exit_code: None }
     }
 
-    /// 400: the request makes no sense.
+    /// Creates a 400 Bad Request error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// 404: nothing has this id or name.
+    /// Creates a 404 Not Found error.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// 501: `what` is Docker's, and is not built here.
+    /// Creates a 501 Not Implemented error for an unsupported Docker `feature`.
     pub fn unsupported(feature: &str) -> Self {
         Self::new(
             StatusCode::NOT_IMPLEMENTED,
@@ -50,15 +50,17 @@ impl Error {
     }
 }
 
-/// What Docker says on nodes that are in no cluster; clients know it by its first words.
-const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker \
+/// Docker's error for a node that is not in a swarm. Clients match on its prefix.
+const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \
+ \"docker \
      swarm join\" to connect this node to swarm and try again.";
-const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
+const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used \
+ to view or \
      modify cluster state. Please run this command on a manager node or promote the current node \
      to a manager.";
 
 impl From<Status> for Error {
-    /// The statuses are those that Docker gives for the codes of its own managers.
+    /// Maps gRPC codes to the same HTTP status codes as Docker.
     fn from(status: Status) -> Self {
         let code = match status.code() {
             _ if swarm_budget::is_exceeded(&status) => StatusCode::TOO_MANY_REQUESTS,
@@ -93,7 +95,7 @@ impl From<EngineError> for Error {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let message = match error {
-            // There is no container yet, and its name may be one that nobody has chosen.
+            // Omit the name: the container does not exist yet, and the name may have been generated.
             EngineError::InvalidSpec { .. } => error.short_message(),
             _ => error.to_string(),
         };
@@ -110,14 +112,14 @@ impl From<ContainersError> for Error {
         };
         let status = match error {
             Engine(error) => return error.into(),
-            // Scripts look for these words.
+            // Scripts match on this message.
             PortInUse { port, holder } => {
                 let message = format!(
                     "Bind for 0.0.0.0:{port} failed: port is already allocated (by {holder})"
                 );
                 return Self::new(StatusCode::INTERNAL_SERVER_ERROR, message);
             }
-            // Docker's own words, with a capital.
+            // Capitalize the message to match Docker.
             AttachRejected { .. } | ManagerUnavailable { .. } => {
                 let status = match error {
                     ManagerUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
@@ -139,13 +141,13 @@ impl From<ContainersError> for Error {
 impl From<ImageError> for Error {
     fn from(error: ImageError) -> Self {
         let status = match error {
-            // A registry may answer so for what it does not have, and clients then look elsewhere.
+            // Registries may return these errors for missing images, and clients rely on 404 to try other sources.
             ImageError::NotFound(_)
             | ImageError::NotInRegistry { .. }
             | ImageError::Unauthorized { .. }
             | ImageError::ManagersOnly { .. }
             | ImageError::NoMatchingPlatform { .. }
-            // The beginning of several ids may be a name too, as `ada`.
+            // An ambiguous ID prefix, such as `ada`, may also be an image name.
             | ImageError::Ambiguous { .. } => StatusCode::NOT_FOUND,
             ImageError::InvalidReference { .. }
             | ImageError::InvalidChange { .. }
@@ -171,8 +173,9 @@ impl From<CallError> for Error {
             CallError::NoLeader(_) | CallError::ConnectionLost => unavailable(error.to_string()),
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
-                let message =
-                    "it is not known whether the change was made: look before repeating it";
+                let message = "the change may or may not have been applied: check the current \
+                 state \
+                     before retrying";
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{message} ({cause})"))
             }
         }

@@ -1,10 +1,11 @@
-//! What happened lately and happens now, of the cluster and of this node's containers. Everything is told to whoever listens,
-//! and the last events are kept for whoever asks what he missed.
+//! Event bus for cluster and local container events. Events are broadcast to subscribers, and recent events are retained
+//! for replay.
 //!
-//! - [`event`]: one event, as Docker writes it.
-//! - [`cluster`]: events of services, nodes, networks, secrets and configs, on managers.
-//! - [`container`]: events of the engine's containers; [`used`]: of the networks and volumes that they use.
-//! - [`volume`]: events of the engine's volumes.
+//! - [`event`]: the event type and its Docker JSON format.
+//! - [`cluster`]: service, node, network, secret and config events (managers only).
+//! - [`container`]: container events from the engine.
+//! - [`attachments`]: network connect and volume mount events.
+//! - [`volume`]: volume events from the engine.
 
 mod attachments;
 mod cluster;
@@ -26,24 +27,24 @@ use tokio_util::sync::CancellationToken;
 pub use attachments::network_event;
 pub use event::{Event, Scope};
 
-/// Events that are kept: as many as Docker keeps.
+/// Number of events retained for replay. Matches Docker.
 const HISTORY_SIZE: usize = 256;
-/// Events that a slow client may be behind before it loses the oldest.
+/// Maximum number of events that a slow subscriber can lag behind before the oldest are dropped.
 const CHANNEL_CAPACITY: usize = 1024;
 
-/// Clones share it.
+/// Event bus. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Events(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// The newest last.
+    /// Recent events, oldest first.
     history: Mutex<VecDeque<Arc<Event>>>,
     sender: broadcast::Sender<Arc<Event>>,
 }
 
 impl Events {
-    /// Gathers events of the cluster and of the engine until `stopping` is cancelled.
+    /// Creates the bus and collects cluster and engine events until `stopping` is canceled.
     pub fn spawn(
         client: Client,
         engine: Engine,
@@ -69,19 +70,19 @@ impl Events {
         Self(Arc::new(Inner { history: Mutex::default(), sender }))
     }
 
-    /// The events that are kept, and all that follow them.
+    /// Returns the retained events and a receiver for all subsequent events.
     pub fn subscribe(&self) -> (Vec<Arc<Event>>, broadcast::Receiver<Arc<Event>>) {
-        // Events are told while this is locked, so that none is missed or told twice.
+        // Events are emitted under the same lock, so none are missed or duplicated.
         let history = self.0.history.lock();
         (history.iter().cloned().collect(), self.0.sender.subscribe())
     }
 
-    /// Clients that listen now.
+    /// Returns the number of active subscribers.
     pub fn subscriber_count(&self) -> usize {
         self.0.sender.receiver_count()
     }
 
-    /// Tells everybody who listens.
+    /// Records an event and broadcasts it to all subscribers.
     pub fn emit(&self, event: Event) {
         let event = Arc::new(event);
         let mut history = self.0.history.lock();
@@ -89,7 +90,7 @@ impl Events {
             history.pop_front();
         }
         history.push_back(event.clone());
-        // Fails only while nobody listens.
+        // Fails only if there are no subscribers.
         let _ = self.0.sender.send(event);
     }
 }

@@ -1,5 +1,5 @@
-//! Commands that clients run in containers by Docker's API. Each is made, started once, and remembered for a while after its
-//! end, because clients ask for the exit code then.
+//! Exec instances of the Docker API. An instance is created, started at most once, and retained for a while after it
+//! exits so that clients can retrieve the exit code.
 
 use std::collections::HashMap;
 use std::mem;
@@ -16,20 +16,20 @@ use swarm_engine::{Command, SessionTerminal, TerminalSize};
 use crate::error::{Error, Result};
 use crate::events::{Event, Events};
 
-/// How long a command is remembered that does not run.
+/// Retention period for instances that are not running.
 const RETENTION: Duration = Duration::from_secs(300);
-/// Most commands at a time, those among them that have ended. Each one that runs costs several descriptors.
+/// Maximum number of instances, including exited ones. Each running instance uses several file descriptors.
 const MAX_EXECS: usize = 4096;
 
-/// Most bytes of all their arguments and variables.
+/// Maximum total size of the arguments and environment variables of all instances, in bytes.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
-/// Letters of a command that events tell.
+/// Maximum number of command line characters included in an event.
 const MAX_EVENT_COMMAND_LEN: usize = 4096;
 
-/// What a client asked to run, and for which of its streams.
+/// Configuration of an exec instance: the command and the streams to attach.
 #[derive(Debug, Clone, Default)]
 pub struct ExecConfig {
-    /// Id of the container.
+    /// Container ID.
     pub container: String,
     pub command: Command,
     pub has_terminal: bool,
@@ -37,7 +37,7 @@ pub struct ExecConfig {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
-    /// The keys that leave it, as the client wrote them and as they are found.
+    /// Detach key sequence as specified by the client; `keys` is the parsed form.
     pub detach_keys: String,
     pub keys: DetachKeys,
 }
@@ -48,38 +48,38 @@ impl ExecConfig {
     }
 }
 
-/// A command that was made.
+/// An exec instance.
 #[derive(Debug)]
 pub struct Exec {
     pub id: String,
     pub config: ExecConfig,
     state: Mutex<State>,
-    /// Whom it tells of itself, and what the events have in common.
+    /// Event bus and template for this instance's events.
     emitter: Option<(Events, Event)>,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Not started, since this moment.
+    /// Created at the given time and not started yet.
     Created(Instant),
     Running(Option<SessionTerminal>),
-    /// With this exit code, at this moment.
+    /// Exited with the given code at the given time.
     Exited(i32, Instant),
 }
 
-/// All commands by their ids. Clones are the same ones.
+/// Exec instances by ID. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Execs(Arc<Mutex<HashMap<String, Arc<Exec>>>>);
 
 impl Execs {
-    /// Remembers a command, which tells `told` of itself. Returns its id.
+    /// Creates an exec instance and returns its ID. If `emitter` is set, lifecycle events are emitted to it.
     pub fn create(&self, config: ExecConfig, emitter: Option<(Events, Event)>) -> Result<String> {
         let mut execs = self.0.lock();
         execs.retain(|_, exec| exec.should_retain());
         let bytes: usize = execs.values().map(|exec| exec.config.size_bytes()).sum();
         if execs.len() >= MAX_EXECS || bytes + config.size_bytes() > MAX_TOTAL_BYTES {
             let message = format!(
-                "{} commands run in containers already, or have just ended: wait",
+                "too many running or recently exited exec instances ({}): try again later",
                 execs.len()
             );
             return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, message));
@@ -93,7 +93,7 @@ impl Execs {
         Ok(id)
     }
 
-    /// The command with this id.
+    /// Looks up an exec instance by ID.
     pub fn get(&self, id: &str) -> Result<Arc<Exec>> {
         let exec = self.0.lock().get(id).cloned();
         exec.ok_or_else(|| Error::not_found(format!("No such exec instance: {id}")))
@@ -108,7 +108,7 @@ impl Exec {
         }
     }
 
-    /// Begins its only run.
+    /// Marks the instance as running. Fails if it has already been started.
     pub fn start(&self) -> Result<()> {
         let mut state = self.state.lock();
         let reason = match *state {
@@ -124,12 +124,12 @@ impl Exec {
         Err(Error::new(StatusCode::CONFLICT, message))
     }
 
-    /// It has this terminal while it runs.
+    /// Sets the terminal of the running instance.
     pub fn set_terminal(&self, terminal: Option<SessionTerminal>) {
         *self.state.lock() = State::Running(terminal);
     }
 
-    /// It has ended with this exit code.
+    /// Marks the instance as exited with `code`.
     pub fn finish(&self, code: i32) {
         let previous = mem::replace(&mut *self.state.lock(), State::Exited(code, Instant::now()));
         if !matches!(previous, State::Exited(..)) {
@@ -137,7 +137,7 @@ impl Exec {
         }
     }
 
-    /// Docker has the command in the name of what happens to it, until it ends.
+    /// Emits an event. As in Docker, the action includes the command line, except for the exit event.
     fn emit(&self, action: &str, code: Option<i32>) {
         let Some((events, event)) = &self.emitter else { return };
         let event = Event { time_nano: unix_nanos(SystemTime::now()), ..event.clone() };
@@ -151,7 +151,7 @@ impl Exec {
         });
     }
 
-    /// Gives its terminal another size.
+    /// Resizes the instance's terminal.
     pub fn resize(&self, size: TerminalSize) -> Result<()> {
         match &*self.state.lock() {
             State::Running(Some(terminal)) => {
@@ -159,13 +159,14 @@ impl Exec {
                 Ok(())
             }
             _ => {
-                let message = format!("exec command {} has no terminal now", self.id);
+                let message = format!("exec instance {} has no active terminal", self.id);
                 Err(Error::new(StatusCode::CONFLICT, message))
             }
         }
     }
 
-    /// `GET /exec/{id}/json`. The process id is always 0, which Docker shows as long as there is none: the shim does not tell it.
+    /// Returns the response for `GET /exec/{id}/json`. The shim does not report the PID, so it is always 0, which Docker
+    /// uses when there is no process.
     pub fn inspect(&self) -> Value {
         let ExecConfig { container, command, has_terminal, stdin, stdout, stderr, .. } =
             &self.config;

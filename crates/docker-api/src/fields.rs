@@ -1,5 +1,6 @@
-//! JSON that clients send, read field by field as Docker reads it: keys match without regard to case, null is as good as
-//! absent, and keys that nobody asks for are ignored. What Docker would honour and we do not is refused by name.
+//! Field-by-field parser for JSON request bodies, compatible with Docker's decoding: keys are case-insensitive, null is
+//! equivalent to absent, and unknown keys are ignored. Fields that Docker implements but this daemon does not are
+//! rejected explicitly.
 
 mod decoded_size;
 mod spec;
@@ -18,27 +19,27 @@ use tokio::time::timeout;
 
 use crate::error::{Error, Result};
 
-/// An object whose fields are taken out one after the other.
+/// A JSON object. Reading a field removes it.
 #[derive(Debug, Default)]
 pub struct Fields {
     path: String,
-    // By their names in lower case.
+    // Keyed by lowercase field name.
     values: BTreeMap<String, Value>,
-    /// Charges the parsed body to its caller. Only the top-level object has one.
+    /// Memory reservation that charges the parsed body to the caller. Only set on the top-level object.
     _memory: Option<Reservation>,
 }
 
-/// A body takes no longer than this: a client that sends it byte by byte keeps nothing here.
+/// Timeout for reading the request body, so that slow clients cannot hold resources indefinitely.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = Error;
 
-    /// The body of a request; an empty one is an object without fields.
+    /// Parses the request body. An empty body is treated as an empty object.
     async fn from_request(request: Request, state: &S) -> Result<Self> {
         let body = timeout(BODY_TIMEOUT, Bytes::from_request(request, state))
             .await
-            .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time"))?
+            .map_err(|_| Error::new(StatusCode::REQUEST_TIMEOUT, "timed out reading request body"))?
             .map_err(|error| Error::new(error.status(), error.body_text()))?;
         if body.is_empty() {
             return Ok(Self::default());
@@ -50,7 +51,7 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
 }
 
 impl Fields {
-    /// Of a JSON text.
+    /// Parses a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self> {
         let value = serde_json::from_slice(json)
             .map_err(|error| Error::invalid(format!("invalid JSON: {error}")))?;
@@ -68,27 +69,27 @@ impl Fields {
         }
     }
 
-    /// The value of `key`; null if there is none.
+    /// Removes and returns the value of `key`, or null if absent.
     pub fn take(&mut self, key: &str) -> Value {
         self.values.remove(&key.to_ascii_lowercase()).unwrap_or_default()
     }
 
-    /// The value of `key`, which stays.
+    /// Returns the value of `key` without removing it.
     pub fn peek(&self, key: &str) -> Option<&Value> {
         self.values.get(&key.to_ascii_lowercase())
     }
 
-    /// Whether `key` is there and not null.
+    /// Returns whether `key` is present and not null.
     pub fn has(&self, key: &str) -> bool {
         self.values.get(&key.to_ascii_lowercase()).is_some_and(|value| !value.is_null())
     }
 
-    /// How error messages name `key`: `TaskTemplate.ContainerSpec.Image`.
+    /// Returns the full path of `key` for error messages, such as `TaskTemplate.ContainerSpec.Image`.
     pub fn field_path(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
-    /// A text; empty if there is none.
+    /// Reads a string. Defaults to empty.
     pub fn string(&mut self, key: &str) -> Result<String> {
         match self.take(key) {
             Value::Null => Ok(String::new()),
@@ -97,7 +98,7 @@ impl Fields {
         }
     }
 
-    /// A truth value; false if there is none.
+    /// Reads a boolean. Defaults to `false`.
     pub fn flag(&mut self, key: &str) -> Result<bool> {
         match self.take(key) {
             Value::Null => Ok(false),
@@ -106,7 +107,7 @@ impl Fields {
         }
     }
 
-    /// A whole number that fits the type.
+    /// Reads an optional integer. Fails if it is out of range for `T`.
     pub fn number<T>(&mut self, key: &str) -> Result<Option<T>>
     where
         T: TryFrom<i128> + Bounded + Display,
@@ -121,7 +122,7 @@ impl Fields {
             Some(number) => Ok(Some(number)),
             None => {
                 let (min, max) = (T::min_value(), T::max_value());
-                let expected = format!("a whole number from {min} to {max}");
+                let expected = format!("an integer from {min} to {max}");
                 Err(match value {
                     Value::Number(number) => type_error(&self.field_path(key), &expected, &number),
                     value => type_mismatch(&self.field_path(key), &expected, &value),
@@ -130,7 +131,7 @@ impl Fields {
         }
     }
 
-    /// A number that may have a fraction; 0 if there is none.
+    /// Reads a floating-point number. Defaults to 0.
     pub fn decimal(&mut self, key: &str) -> Result<f64> {
         match self.take(key) {
             Value::Null => Ok(0.0),
@@ -139,12 +140,12 @@ impl Fields {
         }
     }
 
-    /// Nanoseconds, which are never negative.
+    /// Reads an optional non-negative duration in nanoseconds.
     pub fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
         Ok(self.number(key)?.map(Duration::from_nanos))
     }
 
-    /// What the word stands for; the first of `words` if there is none.
+    /// Reads a string and maps it to one of `choices`, ignoring case. Defaults to the first choice.
     pub fn one_of<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Result<T> {
         let text = self.string(key)?;
         let is_match = |(name, _): &&(&str, T)| text.eq_ignore_ascii_case(name);
@@ -153,37 +154,37 @@ impl Fields {
         choice.map(|(_, value)| *value).ok_or_else(|| {
             let choices: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
             Error::invalid(format!(
-                "invalid {} \"{text}\": want {}",
+                "invalid {} \"{text}\": expected {}",
                 self.field_path(key),
                 choices.join(" or ")
             ))
         })
     }
 
-    /// An object, if there is one.
+    /// Reads an optional object.
     pub fn optional_object(&mut self, key: &str) -> Result<Option<Fields>> {
         if self.has(key) { self.object(key).map(Some) } else { Ok(None) }
     }
 
-    /// An object; one without fields if there is none.
+    /// Reads an object. Defaults to empty.
     pub fn object(&mut self, key: &str) -> Result<Fields> {
         Fields::new(self.field_path(key), self.take(key))
     }
 
-    /// Every object of a list.
+    /// Reads an array of objects.
     pub fn objects(&mut self, key: &str) -> Result<Vec<Fields>> {
         let name = self.field_path(key);
         let items = items(&name, self.take(key))?.into_iter().enumerate();
         items.map(|(index, item)| Fields::new(format!("{name}[{index}]"), item)).collect()
     }
 
-    /// An object whose keys are names: for each, its object, or all objects of its list.
+    /// Reads a map in which each value is an object or an array of objects.
     pub fn named_objects(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
         let path = self.field_path(key);
         let map = match self.take(key) {
             Value::Null => return Ok(Vec::new()),
             Value::Object(map) => map,
-            other => return Err(type_mismatch(&path, "objects by name", &other)),
+            other => return Err(type_mismatch(&path, "a map of objects", &other)),
         };
         let entry = |(name, value): (String, Value)| {
             let path = format!("{path}.{name}");
@@ -198,33 +199,33 @@ impl Fields {
         map.into_iter().map(entry).collect()
     }
 
-    /// Every text of a list. A single text is a list of one, as in Docker's `Cmd`.
+    /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's `Cmd`.
     pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
         strings(&self.field_path(key), self.take(key))
     }
 
-    /// Every list of texts of a list.
+    /// Reads an array of string arrays.
     pub fn string_lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
         let name = self.field_path(key);
         items(&name, self.take(key))?.into_iter().map(|item| strings(&name, item)).collect()
     }
 
-    /// Texts by name, such as labels.
+    /// Reads a string map, such as labels.
     pub fn map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
         let name = self.field_path(key);
         let entry = |(key, value)| match value {
             Value::String(text) => Ok((key, text)),
             Value::Null => Ok((key, String::new())),
-            other => Err(type_mismatch(&name, "strings by name", &other)),
+            other => Err(type_mismatch(&name, "a map of strings", &other)),
         };
         match self.take(key) {
             Value::Null => Ok(BTreeMap::new()),
             Value::Object(map) => map.into_iter().map(entry).collect(),
-            other => Err(type_mismatch(&name, "strings by name", &other)),
+            other => Err(type_mismatch(&name, "a map of strings", &other)),
         }
     }
 
-    /// Refuses `key` if it is set to anything that would have an effect.
+    /// Returns an unsupported error if `key` is set to a non-empty value.
     pub fn reject_if_set(&mut self, key: &str) -> Result<()> {
         let is_empty = match self.take(key) {
             Value::Null | Value::Bool(false) => true,
@@ -264,7 +265,7 @@ fn type_mismatch(name: &str, expected: &str, value: &Value) -> Error {
         Value::Array(_) => "a list",
         Value::Object(_) => "an object",
     };
-    let name = if name.is_empty() { "the body" } else { name };
+    let name = if name.is_empty() { "the request body" } else { name };
     type_error(name, expected, &actual)
 }
 
@@ -299,7 +300,7 @@ mod tests {
         for (value, actual) in [(json!(300), "300"), (json!(1.5), "1.5"), (json!("1"), "a string")]
         {
             let message = fields(json!({"N": value})).number::<u8>("N").unwrap_err().message;
-            let expected = "invalid JSON: N must be a whole number from 0 to 255, not ";
+            let expected = "invalid JSON: N must be an integer from 0 to 255, not ";
             assert_eq!(message.strip_prefix(expected), Some(actual), "{message}");
         }
     }
@@ -313,7 +314,7 @@ mod tests {
             (2, 1)
         );
         let message = spec.one_of("Other", &choices).unwrap_err().message;
-        assert_eq!(message, "invalid Other \"x\": want vip or dnsrr");
+        assert_eq!(message, "invalid Other \"x\": expected vip or dnsrr");
         assert!(fields(json!({"Delay": -1})).duration("Delay").is_err());
     }
 

@@ -1,5 +1,5 @@
-//! Connections that carry something else after the answer's head, as Docker's clients ask for them: the streams of a command
-//! (`Upgrade: tcp`), or calls of the other protocol of builds (`Upgrade: h2c`).
+//! Connection hijacking, as used by Docker clients for exec and attach streams (`Upgrade: tcp`) and for BuildKit gRPC
+//! calls (`Upgrade: h2c`).
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -9,17 +9,17 @@ use axum::response::Response;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 
-/// A client's wish for such a connection.
+/// A client's request to upgrade the connection.
 pub struct UpgradeRequest(OnUpgrade);
 
 impl UpgradeRequest {
-    /// That of the request, if it has one.
+    /// Takes the upgrade request from `request`, if present.
     pub fn from_request(request: &mut Request) -> Option<Self> {
         let has_upgrade = request.headers().contains_key(UPGRADE);
         request.extensions_mut().remove::<OnUpgrade>().filter(|_| has_upgrade).map(Self)
     }
 
-    /// Grants it for the streams of a command: `converse` gets the connection once the client has the answer.
+    /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is sent.
     pub fn accept<F>(
         self,
         content_type: &'static str,
@@ -33,7 +33,7 @@ impl UpgradeRequest {
         response
     }
 
-    /// Grants it for this protocol.
+    /// Accepts an upgrade to `protocol`.
     pub fn accept_as<F>(
         self,
         protocol: &'static str,
@@ -45,7 +45,9 @@ impl UpgradeRequest {
         swarm_budget::spawn(async move {
             match self.0.await {
                 Ok(connection) => handler(TokioIo::new(connection)).await,
-                Err(error) => tracing::debug!(%error, "a client has gone before its stream"),
+                Err(error) => {
+                    tracing::debug!(%error, "client disconnected before the connection upgrade")
+                }
             }
         });
         let mut response = Response::new(Body::empty());

@@ -1,25 +1,28 @@
-//! The Docker Engine REST API, for clients that exist already.
+//! Docker Engine REST API, for compatibility with existing clients.
 //!
-//! Swarm's calls go to the same services as those of `swarmctl`, through the daemon's local socket; what is on this node
-//! is read from its engine. The way of a request:
+//! Swarm requests are forwarded through the daemon's local socket to the same gRPC services that `swarmctl` uses.
+//! Node-local objects are read from the engine. Modules, in request processing order:
 //!
-//! - [`entrance`]: where clients connect, and who finds out what they may do.
-//! - [`server`]: answers them within limits, and ends their connections with the daemon;
-//!   [`unread`]: lets them send what is refused.
-//! - [`version`]: takes the version out of the path, or refuses it.
-//! - [`changes`]: has them done whole.
-//! - [`access`]: refuses what those do not get who may only look; [`operator`]: what
-//!   operators may not do; [`user`]: who they are.
-//! - [`redact`]: removes what read-only clients and operators must not see from responses.
-//! - [`elsewhere`]: passes on what concerns the containers of other nodes.
-//! - [`record`]: audits requests that change something or enter a container; [`route_pattern`]: matches their paths.
-//! - [`routes`]: a module for each kind of object, named as in Docker's documentation of the API.
-//! - [`events`]: gathers what happens, for whoever asks later or goes on listening.
-//! - [`execs`]: commands that clients run in containers; [`upgraded`]: connections that carry their streams.
-//! - [`query`], [`fields`]: what the request says, read as Docker reads it; [`service_spec`], [`container_spec`] and
-//!   [`registry_auth`]: its largest parts.
-//! - [`list`], [`logs`]: answers that may be long; [`service_texts`]: parts of them that stay the same.
-//! - [`error`]: what went wrong, as a status and a message.
+//! - [`listener`]: accepts and authenticates client connections.
+//! - [`server`]: serves connections, enforces limits, and closes connections on shutdown.
+//! - [`unread`]: drains the bodies of rejected requests.
+//! - [`version`]: strips and validates the API version prefix.
+//! - [`uncancellable`]: runs mutating requests to completion.
+//! - [`access`], [`authz`]: authorization for read-only clients and operators.
+//! - [`user`]: client identity.
+//! - [`redact`]: removes sensitive fields from responses to read-only clients and operators.
+//! - [`node_proxy`]: forwards requests for containers on other nodes.
+//! - [`record`]: audits requests that modify state or access a container.
+//! - [`route_pattern`]: path pattern matching.
+//! - [`routes`]: one module per object type, named as in the Docker API reference.
+//! - [`events`]: event history and subscriptions.
+//! - [`execs`]: exec instances.
+//! - [`upgraded`]: hijacked connections that carry container streams.
+//! - [`query`], [`fields`]: Docker-compatible query string and JSON body parsing.
+//! - [`service_spec`], [`container_spec`], [`registry_auth`]: parsers for the main request types.
+//! - [`list`], [`logs`]: streaming responses.
+//! - [`service_cache`]: cache of serialized services.
+//! - [`error`]: error responses.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -66,17 +69,18 @@ pub use listener::{ClientConn, Listener, Socket, TOO_MANY_CONNECTIONS};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
 pub use user::{ClientFactory, User};
 
-/// What clients get, at any number of entrances: clones share it.
+/// Docker API server. Clones share the same state and can serve any number of listeners.
 #[derive(Clone)]
 pub struct ApiServer {
     routes: Routers,
-    /// Requests that change something.
+    /// In-flight mutating requests.
     mutations: TaskTracker,
     stopping: CancellationToken,
 }
 
 impl ApiServer {
-    /// Those of `api`. A client whom the managers know is answered by what `speak` gives him.
+    /// Creates a server for `api`. Requests from an authenticated user use the gRPC client that `client_factory` returns
+    /// for that user.
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
         let product = version::server_version(&api.system_info().version);
         let (mutations, stopping) = (TaskTracker::new(), api.stopping().clone());
@@ -97,7 +101,7 @@ impl ApiServer {
         Self { routes: Routers { full, read_only, per_user }, mutations, stopping }
     }
 
-    /// Gives them on one connection, which comes from another daemon: for somebody who may do everything, or for `user`.
+    /// Serves a single connection forwarded by another daemon, as `user` if specified and with full access otherwise.
     pub async fn serve_connection<S>(self, connection: S, user: Option<User>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -116,22 +120,22 @@ impl ApiServer {
             .await;
     }
 
-    /// Gives them to the clients of `entrance` until cancelled.
+    /// Serves clients of `listener` until `cancel` is canceled.
     pub async fn serve<E: Listener>(self, listener: E, cancel: CancellationToken) {
         server::serve(listener, self.routes, cancel).await;
         self.mutations.close();
-        // One that takes longer is as if the daemon had been killed.
+        // Requests that exceed the timeout are abandoned, as if the daemon had been killed.
         let _ = tokio::time::timeout(server::DRAIN_TIMEOUT, self.mutations.wait()).await;
     }
 }
 
-/// All routes over `api`, for whoever asks by it.
+/// Builds the router and middleware stack for `api`.
 fn build_router(api: Api, proxy: NodeProxy, mutations: TaskTracker) -> Router {
-    // A layer of all routes themselves would copy each of them.
+    // Wrap the routes as a single service; applying layers directly would clone each route.
     let mut routes = Router::new().fallback_service(routes::router(api.clone()));
     routes = routes.layer(map_response(audit::mark_handled));
     if api.user().is_some_and(|user| !user.is_admin()) {
-        // Where the container is, which may be elsewhere.
+        // Authorize on the node that runs the container, after any forwarding.
         routes = routes.layer(from_fn_with_state(api.clone(), authz::authorize));
     }
     routes

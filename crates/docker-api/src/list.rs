@@ -1,5 +1,5 @@
-//! Answers that are lists. A long one is written while it is sent: its client reads the first elements while the next ones are
-//! made, and neither it as a whole nor anybody else on this runtime has to wait for it.
+//! JSON array responses. Large arrays are serialized incrementally, so the client receives the first elements early and
+//! other tasks on the runtime are not blocked.
 
 use std::convert::Infallible;
 
@@ -9,10 +9,10 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use serde::Serialize;
 
-/// Elements that are made at once: of services, they take less than a millisecond.
+/// Number of elements serialized per chunk. A chunk of services takes less than a millisecond.
 const CHUNK_SIZE: usize = 64;
 
-/// All `items`, each as JSON that `write` appends to the text.
+/// Returns a JSON array response. `write` appends the JSON for one item to the buffer.
 pub fn response<T, F>(items: Vec<T>, write: F) -> Response
 where
     T: Send + 'static,
@@ -27,9 +27,9 @@ where
     ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// Appends `shown` to the text.
+/// Serializes `value` and appends it to `buffer`.
 pub fn write(buffer: &mut Vec<u8>, value: &impl Serialize) {
-    // It fails only for maps whose keys are no texts, and no object of Docker's has such a one.
+    // Fails only for maps with non-string keys, which Docker objects never contain.
     let result = serde_json::to_writer(buffer, value);
     debug_assert!(result.is_ok(), "{result:?}");
 }
@@ -52,7 +52,7 @@ fn chunks<T>(items: Vec<T>, mut write: impl FnMut(T, &mut Vec<u8>)) -> impl Iter
         if chunk_index + 1 == count {
             buffer.push(b']');
         }
-        // The next one is about as long.
+        // Use this chunk's size as the capacity hint for the next one.
         size = buffer.len() + buffer.len() / 8;
         buffer.into()
     })

@@ -1,4 +1,4 @@
-//! Where clients come in: each entrance finds out who they are, and what they may do.
+//! Listeners for the Docker API. Each listener authenticates its clients and determines their access level.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -13,50 +13,51 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Access;
 use crate::user::User;
 
-/// The response to a connection that exceeds its caller's connection limit.
+/// Response sent when a caller exceeds its connection limit.
 pub const TOO_MANY_CONNECTIONS: &[u8] =
     b"HTTP/1.0 429 Too Many Requests\r\nContent-Type: application/json\r\n\r\n\
 {\"message\":\"this client exceeded its budget: too many open connections\"}\n";
 
-/// A client that was let in.
+/// An admitted client connection.
 #[derive(Debug)]
 pub struct ClientConn<S> {
     pub stream: S,
     pub access: Access,
-    /// Who it is, if the managers know.
+    /// Authenticated user, if any.
     pub user: Option<User>,
-    /// The budget and thread pool of the connection; `None` serves it in place, without limits.
+    /// Budget and thread pool for the connection. If `None`, the connection is served on the current runtime without limits.
     pub account: Option<Account>,
-    /// Whether the client is being answered now. An entrance with too many clients may cut off one that is not.
+    /// Whether a request is in progress. A listener at capacity may close idle connections.
     pub is_busy: Arc<AtomicBool>,
-    /// Cancelled when another client gets the place of this one, which may be being answered.
+    /// Canceled when the connection is evicted in favor of another client, possibly during a request.
     pub evicted: CancellationToken,
 }
 
-/// A place where clients connect.
+/// A source of client connections.
 pub trait Listener: Send + Sync + 'static {
-    /// A connection of which nothing is known yet.
+    /// A connection that has not been authenticated yet.
     type Incoming: Send + 'static;
-    /// The connection of a client that was let in.
+    /// Stream type of an admitted connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
-    /// Waits for the next connection.
+    /// Accepts the next connection.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Incoming>> + Send;
 
-    /// Finds out whose it is; `None` if that client is refused, or answered elsewhere. Others come in meanwhile.
+    /// Authenticates a connection. Returns `None` if it was rejected or handed to another handler. Runs concurrently
+    /// with `accept`.
     fn admit(
         &self,
         incoming: Self::Incoming,
     ) -> impl Future<Output = Option<ClientConn<Self::Stream>>> + Send;
 
-    /// A second handle of the connection, where it tells a client that has hung up from one that only sends no more. Without
-    /// it, whoever sends no more is taken to be gone.
+    /// Duplicates the socket, if the transport can distinguish a full disconnect from a half-close. Otherwise EOF is
+    /// treated as a disconnect.
     fn dup_socket(_: &Self::Stream) -> Option<UnixStream> {
         None
     }
 }
 
-/// A unix socket. The mode of its file says who may use it.
+/// A Unix socket listener. Access is controlled by the socket's file permissions.
 #[derive(Debug)]
 pub struct Socket {
     pub listener: UnixListener,

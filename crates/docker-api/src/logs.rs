@@ -1,5 +1,5 @@
-//! Output of containers as a stream of frames: 8 bytes that tell the stream and the length, then a line. Of a container with a
-//! terminal, only the lines.
+//! Container log streaming. Each line is sent as a frame with an 8-byte header containing the stream ID and length.
+//! Output from containers with a TTY is not framed.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,31 +23,31 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::version::Version;
 
-/// Parts of long lines that wait for the rest, bytes in all: then they are sent as they are.
+/// Maximum total size of buffered partial lines in bytes. Beyond this limit, partial lines are sent as is.
 const MAX_PENDING_BYTES: usize = 4 << 20;
 
-/// Number of the stream on which the daemon itself speaks; it ends the client's reading.
+/// Stream ID for daemon errors. Clients stop reading after a frame on this stream.
 const SYSTEM_STREAM: u8 = 3;
 
-/// Which lines a client wants, and how.
+/// Query parameters of a logs request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogQuery {
-    /// Goes on with lines to come.
+    /// Whether to keep streaming new lines.
     pub follow: bool,
     pub stdout: bool,
     pub stderr: bool,
-    /// Negative: all.
+    /// Number of lines to return from the end of the log. Negative for all lines.
     pub tail: i64,
-    /// Nanoseconds since 1970; clients write 0 for none.
+    /// Start time in Unix nanoseconds. Clients send 0 for no limit.
     pub since: Option<i64>,
-    /// Nanoseconds since 1970.
+    /// End time in Unix nanoseconds.
     pub until: Option<i64>,
     pub timestamps: bool,
     details: bool,
 }
 
 impl LogQuery {
-    /// As the query says.
+    /// Parses and validates the query parameters.
     pub fn parse(query: &Query) -> Result<Self> {
         let until = query.time("until")?.filter(|until| *until != 0);
         let is_past = until.is_some_and(|until| until <= unix_nanos(SystemTime::now()));
@@ -68,7 +68,7 @@ impl LogQuery {
         Ok(params)
     }
 
-    /// Ready when no line that is yet to come is wanted.
+    /// Returns a future that completes when the `until` time is reached while following.
     pub fn deadline(&self) -> impl Future<Output = ()> + Send + use<> {
         let remaining = self.until.filter(|_| self.follow).map(|until| {
             let remaining = until.saturating_sub(unix_nanos(SystemTime::now()));
@@ -99,12 +99,14 @@ fn parse_tail(text: &str) -> Result<i64> {
     match text {
         "" | "all" => Ok(-1),
         number => number.parse::<u32>().map(i64::from).map_err(|_| {
-            Error::invalid(format!("invalid tail '{number}': want a positive number or all"))
+            Error::invalid(format!(
+                "invalid tail '{number}': expected a non-negative integer or all"
+            ))
         }),
     }
 }
 
-/// How lines are put into an answer.
+/// Encoding of a log response.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFormat {
     is_framed: bool,
@@ -112,7 +114,7 @@ pub struct LogFormat {
 }
 
 impl LogFormat {
-    /// Older clients know one type only.
+    /// Selects the format. Clients older than API 1.42 only recognize the raw stream content type.
     pub fn new(has_terminal: bool, version: Version) -> Self {
         let is_multiplexed = !has_terminal && version >= Version::new(1, 42);
         let content_type = match is_multiplexed {
@@ -122,7 +124,7 @@ impl LogFormat {
         Self { is_framed: !has_terminal, content_type }
     }
 
-    /// Adds a line of the numbered stream to `out`.
+    /// Appends `parts` to `out` as a single frame on `stream`.
     pub fn write_frame(self, out: &mut Vec<u8>, stream: u8, parts: &[&[u8]]) {
         if self.is_framed {
             let length = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -133,7 +135,7 @@ impl LogFormat {
         parts.iter().for_each(|part| out.extend(*part));
     }
 
-    /// What went wrong after the answer had begun.
+    /// Appends an error that occurred after the response headers were sent.
     pub fn write_error(self, out: &mut Vec<u8>, message: &str) {
         if self.is_framed {
             self.write_frame(
@@ -144,23 +146,23 @@ impl LogFormat {
         }
     }
 
-    /// The answer whose body `chunks` are.
+    /// Creates a response that streams `chunks`.
     pub fn response(self, chunks: impl Stream<Item = Bytes> + Send + 'static) -> Response {
         self.response_with_body(Body::from_stream(chunks.map(Ok::<_, Infallible>)))
     }
 
-    /// The answer with this body.
+    /// Creates a response with the given body.
     pub fn response_with_body(self, body: Body) -> Response {
         ([(CONTENT_TYPE, self.content_type)], body).into_response()
     }
 
-    /// The type of the answer.
+    /// Returns the `Content-Type` of the response.
     pub fn content_type(self) -> &'static str {
         self.content_type
     }
 }
 
-/// The output of tasks anywhere in the cluster.
+/// Streams the logs of the selected tasks from across the cluster.
 pub async fn task_logs(
     api: &Api,
     selector: LogSelector,
@@ -184,7 +186,7 @@ pub async fn task_logs(
 
 type Messages = Streaming<swarm_api::SubscribeLogsMessage>;
 
-/// The next chunk, which is the last one if nothing is left to go on with.
+/// Returns the next chunk and the remaining stream state, or `None` as the state after the last chunk.
 async fn next_chunk(
     mut messages: Messages,
     mut lines: LineAssembler,
@@ -205,15 +207,15 @@ async fn next_chunk(
     (out.into(), None)
 }
 
-/// Puts lines together, as clients take each frame for a whole one.
+/// Reassembles partial log messages, because clients treat each frame as a complete line.
 #[derive(Debug)]
 struct LineAssembler {
     params: LogQuery,
     format: LogFormat,
-    // By task and stream.
+    // Partial lines, keyed by task and stream.
     pending: HashMap<(String, i32), LogMessage>,
     pending_bytes: usize,
-    /// What could not be read. Told last, as clients stop reading then.
+    /// Log read errors. Sent last, because clients stop reading after an error.
     read_errors: Vec<String>,
 }
 
@@ -266,7 +268,7 @@ impl LineAssembler {
         }
         if self.params.details {
             let context = line.context.clone().unwrap_or_default();
-            // Writing to a string cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(
                 prefix,
                 "com.docker.swarm.node.id={},com.docker.swarm.service.id={},\

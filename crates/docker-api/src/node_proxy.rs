@@ -1,5 +1,5 @@
-//! What concerns the containers of tasks on other nodes is answered by those nodes, with all streams and terminals. Docker's own
-//! daemon knows only the containers of its node.
+//! Proxies requests for task containers on other nodes, including streams and terminals. This is an extension: the
+//! Docker daemon only serves local containers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,29 +23,29 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::version::Version;
 
-/// Commands of other nodes whose place is remembered: clients ask for the exit code soon after the end.
+/// Maximum number of remote exec instances to track. Clients request the exit code shortly after the command exits.
 const MAX_TRACKED_EXECS: usize = 4096;
-/// Bytes of the answer that has the id of a command.
+/// Maximum size of an exec create response in bytes.
 const MAX_EXEC_RESPONSE_SIZE: usize = 64 << 10;
-/// What stands in the place of a container's name in paths that are about no single one.
+/// Path segments under `/containers/` that are endpoints rather than container names.
 const COLLECTION_ENDPOINTS: [&str; 3] = ["create", "json", "prune"];
 
-/// Marks a forwarded request of a read-only client. The forwarding node connects with its own, full access.
+/// Marks a forwarded request as read-only. Required because the forwarding node connects with full access.
 pub const READ_ONLY_HEADER: &str = "x-swarm-read-only";
 
-/// Marks requests that another node has passed on. They are answered here, whatever they are about.
+/// Request extension that marks a request forwarded by another node. Forwarded requests are always handled locally.
 #[derive(Debug, Clone, Copy)]
 pub struct Forwarded;
 
-/// Finds the nodes. Clones are the same one.
+/// Routes container requests to the node that runs the container. Clones share the same state.
 #[derive(Clone)]
 pub struct NodeProxy {
     api: Api,
-    /// Ids of commands, each with its node; the newest last.
+    /// Pairs of exec ID and node ID, oldest first.
     execs: Arc<Mutex<VecDeque<(String, String)>>>,
 }
 
-/// Answers a request here, or has the node answer that it concerns.
+/// Middleware that handles a request locally or forwards it to the responsible node.
 pub async fn proxy_request(
     State(proxy): State<NodeProxy>,
     request: Request,
@@ -64,12 +64,12 @@ impl NodeProxy {
         Self { api, execs: Arc::default() }
     }
 
-    /// The same for somebody else, who asks by `api`.
+    /// Returns a copy that forwards requests with the identity of `api`.
     pub fn with_api(&self, api: Api) -> Self {
         Self { api, ..self.clone() }
     }
 
-    /// The other node that a request is for, if it is.
+    /// Returns the remote node responsible for `uri`, or `None` to handle the request locally.
     async fn target_node(&self, uri: Uri) -> Option<String> {
         let mut parts = uri.path().trim_start_matches('/').split('/');
         let (kind, name) = (parts.next()?, parts.next()?);
@@ -84,7 +84,7 @@ impl NodeProxy {
                 }
                 let reference = name.to_owned();
                 let request = FindTaskContainerRequest { reference, container_only: true };
-                // Nodes that are no managers know none of the others.
+                // Only managers can locate containers on other nodes.
                 let response =
                     self.api.client().engine_proxy().find_task_container(request).await.ok()?;
                 Some(response.into_inner().node_id)
@@ -124,7 +124,7 @@ impl NodeProxy {
         Ok(response.map(Body::new))
     }
 
-    /// Notes where the command is that an answer tells of.
+    /// Records which node owns the exec instance in `response`.
     async fn track_exec(&self, node: &str, response: Response) -> Result<Response> {
         let (head, body) = response.into_parts();
         let bad_gateway =
@@ -142,14 +142,14 @@ impl NodeProxy {
     }
 }
 
-/// Passes bytes between a client and a node until both have ended, or one has gone.
+/// Copies data between the client and the node until both sides close or either fails.
 async fn bridge_streams(client: OnUpgrade, node: OnUpgrade) {
     let (client, node) = match tokio::try_join!(client, node) {
         Ok(streams) => streams,
-        Err(error) => return tracing::debug!(%error, "a stream to another node did not begin"),
+        Err(error) => return tracing::debug!(%error, "failed to upgrade proxied connection"),
     };
     let result = copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(node)).await;
     if let Err(error) = result {
-        tracing::debug!(%error, "a stream to another node has ended early");
+        tracing::debug!(%error, "proxied stream closed unexpectedly");
     }
 }

@@ -1,4 +1,4 @@
-//! The part of a request after `?`, and the filters in it.
+//! Query string and filter parsing.
 
 mod matching;
 mod pattern;
@@ -14,10 +14,10 @@ use crate::error::{Error, Result};
 pub use matching::{BOOL_VALUES, is_true};
 pub use pattern::Patterns;
 
-/// Most values of all filters together. `docker service ls` sends one for each service.
+/// Maximum total number of filter values. `docker service ls` sends one per service.
 const MAX_FILTER_VALUES: usize = 2048;
 
-/// Parameters in their order; one may come more than once.
+/// Query parameters in request order. Keys may be repeated.
 #[derive(Debug, Default)]
 pub struct Query(Vec<(String, String)>);
 
@@ -37,28 +37,29 @@ impl Query {
             .map_err(|error| Error::invalid(error.to_string()))
     }
 
-    /// Of these parameters.
+    /// Creates a query from key-value pairs.
     #[cfg(test)]
     pub fn from_pairs(pairs: &[(&str, &str)]) -> Self {
         Query(pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect())
     }
 
-    /// The first value of `name`; empty if there is none.
+    /// Returns the first value of `name`, or an empty string if absent.
     pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
-    /// All values of `name`.
+    /// Returns all values of `name`.
     pub fn get_all(&self, name: &str) -> Vec<&str> {
         self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
     }
 
-    /// Whether `name` is set to anything but Docker's words for no.
+    /// Returns whether `name` is set to a value that Docker interprets as true.
     pub fn flag(&self, name: &str) -> bool {
         !matches!(self.get(name).to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }
 
-    /// Seconds since 1970, with up to nine digits after the point, as nanoseconds; `None` if the parameter is absent or empty.
+    /// Parses a Unix timestamp with up to nine fractional digits into nanoseconds. Returns `None` if the parameter is
+    /// absent or empty.
     pub fn time(&self, name: &str) -> Result<Option<i64>> {
         let text = self.get(name);
         if text.is_empty() {
@@ -66,32 +67,32 @@ impl Query {
         }
         parse_unix_nanos(text).map(Some).ok_or_else(|| {
             Error::invalid(format!(
-                "invalid {name} '{text}': want seconds since 1970, as 1700000000.5"
+                "invalid {name} '{text}': expected a Unix timestamp such as 1700000000.5"
             ))
         })
     }
 
-    /// The version of a `noun` that an update is based on, which every update must name.
+    /// Parses the object `version` parameter required by update requests. `noun` is the object type for error messages.
     pub fn version(&self, noun: &str) -> Result<swarm_api::Version> {
         let text = self.get("version");
         let index = text.parse().map_err(|_| {
-            Error::invalid(format!("invalid {noun} version '{text}': want a whole number"))
+            Error::invalid(format!("invalid {noun} version '{text}': expected an integer"))
         })?;
         Ok(swarm_api::Version { index })
     }
 
-    /// The filters, each of which is one of `allowed`.
+    /// Parses the `filters` parameter. Fails if it contains a key that is not in `allowed`.
     pub fn filters(&self, allowed: &[&str]) -> Result<Filters> {
         let filters = Filters::parse(self.get("filters"))?;
         let count: usize = filters.0.values().map(Vec::len).sum();
         if count > MAX_FILTER_VALUES {
             let message =
-                format!("invalid filters: {count} values, at most {MAX_FILTER_VALUES} are allowed");
+                format!("invalid filters: too many values ({count}, maximum {MAX_FILTER_VALUES})");
             return Err(Error::invalid(message));
         }
         match filters.0.keys().find(|key| !allowed.contains(&key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!(
-                "invalid filter '{unknown}': allowed are {}",
+                "invalid filter '{unknown}'; supported filters: {}",
                 allowed.join(", ")
             ))),
             None => Ok(filters),
@@ -106,12 +107,13 @@ fn parse_unix_nanos(text: &str) -> Option<i64> {
     seconds.parse::<i64>().ok()?.checked_mul(1_000_000_000)?.checked_add(fraction.parse().ok()?)
 }
 
-/// Values by key. Several values of one key are alternatives, except labels; all keys must match.
+/// Filter values by key. All keys must match. Multiple values for a key are alternatives, except for labels.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, Vec<String>>);
 
 impl Filters {
-    /// `{"label":["a=b"]}` as libraries write it, or `{"label":{"a=b":true}}` as the command line does.
+    /// Parses either the array form used by libraries (`{"label":["a=b"]}`) or the map form used by the CLI
+    /// (`{"label":{"a=b":true}}`).
     pub(crate) fn parse(text: &str) -> Result<Self> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -136,7 +138,7 @@ impl Filters {
             .map(Self)
     }
 
-    /// What managers look at: the beginnings of ids and names, and labels.
+    /// Converts to the filters that the managers evaluate: ID prefixes, name prefixes and labels.
     pub fn to_object_filters(&self) -> swarm_api::Filters {
         let pair = |text: &String| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
@@ -150,7 +152,7 @@ impl Filters {
         }
     }
 
-    /// The values of `key`.
+    /// Returns the values for `key`.
     pub fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
@@ -185,6 +187,6 @@ mod tests {
     fn rejects_unknown_filter() {
         let query = Query(vec![("filters".into(), r#"{"nam":["x"]}"#.into())]);
         let message = query.filters(&["id", "name"]).unwrap_err().message;
-        assert_eq!(message, "invalid filter 'nam': allowed are id, name");
+        assert_eq!(message, "invalid filter 'nam'; supported filters: id, name");
     }
 }

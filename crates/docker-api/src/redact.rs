@@ -1,8 +1,9 @@
-//! What restricted callers (read-only clients and operators) see of a node's containers, images and events.
+//! Redacts a node's containers, images and events for restricted callers (read-only clients and operators).
 //!
-//! Build containers are hidden. Standalone containers belong to admins: their names, labels, networks, state and statistics are
-//! visible, because proxies and monitoring need them, but not their environment, command line, logs or files. Containers of
-//! tasks show what their service spec shows anyway. For volume options see [`swarm_api::volume_credentials`].
+//! Build containers are hidden. Standalone containers belong to admins: their names, labels, networks, state and
+//! statistics are visible, because proxies and monitoring need them, but their environment, command line, logs and files
+//! are not. Task containers expose only information that is already in the service spec. For volume options, see
+//! [`swarm_api::volume_credentials`].
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 
 impl Api {
-    /// Returns whether the caller may know that the container exists.
+    /// Returns whether the container is visible to the caller.
     pub fn can_see(&self, container: &ContainerState) -> bool {
         !(self.is_restricted() && container.is_build())
     }
@@ -37,7 +38,7 @@ impl Api {
         Err(Error::new(StatusCode::FORBIDDEN, message))
     }
 
-    /// Lists the containers of this node that the caller may see.
+    /// Lists the containers on this node that are visible to the caller.
     pub fn visible_containers(&self) -> Vec<ContainerState> {
         let mut containers = self.engine().list();
         containers.retain(|container| self.can_see(container));

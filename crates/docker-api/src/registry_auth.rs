@@ -1,4 +1,4 @@
-//! Credentials for the registry of an image, which clients send along as a header.
+//! Parses registry credentials from request headers.
 
 use std::collections::BTreeMap;
 
@@ -17,31 +17,31 @@ use crate::fields::Fields;
 const AUTH_HEADER: &str = "x-registry-auth";
 const CONFIG_HEADER: &str = "x-registry-config";
 
-/// Clients write it with and without padding.
+/// URL-safe base64 with optional padding, because clients send both forms.
 const BASE64: GeneralPurpose = {
     let config = GeneralPurposeConfig::new();
     GeneralPurpose::new(&URL_SAFE, config.with_decode_padding_mode(DecodePaddingMode::Indifferent))
 };
 
-/// The credentials in `headers` for the registry of `image`, if there are any.
+/// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of `image`.
 pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
     let Some(header) = headers.get(AUTH_HEADER) else { return Ok(None) };
-    let json = BASE64.decode(header).map_err(|_| invalid("want base 64 for URLs"))?;
+    let json = BASE64.decode(header).map_err(|_| invalid("expected URL-safe base64"))?;
     if json.is_empty() {
         return Ok(None);
     }
     let fields = Fields::parse(&json).map_err(|error| invalid(&error.message))?;
     let Some([username, password, identity_token]) = credentials(fields)? else { return Ok(None) };
-    // Whatever address the client has them under, they go to nobody but the image's registry.
+    // Ignore the client's server address: credentials are sent only to the image's registry.
     let registry =
         ImageRef::parse(image).map_err(|error| Error::invalid(error.to_string()))?.domain;
     Ok(Some(RegistryAuth { registry, username, password, identity_token }))
 }
 
-/// All credentials that a client has, by the registries that they are for. Builds get them.
+/// Returns the credentials in the `X-Registry-Config` header, keyed by registry. Used for builds.
 pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image::RegistryAuth>> {
     let Some(header) = headers.get(CONFIG_HEADER) else { return Ok(BTreeMap::new()) };
-    let json = BASE64.decode(header).map_err(|_| invalid("want base 64 for URLs"))?;
+    let json = BASE64.decode(header).map_err(|_| invalid("expected URL-safe base64"))?;
     if json.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -57,7 +57,7 @@ pub fn for_all_registries(headers: &HeaderMap) -> Result<BTreeMap<String, image:
     Ok(auths)
 }
 
-/// The name of a registry by the address that clients know it by. None stands for Docker Hub.
+/// Normalizes a server address to a registry name. An empty address means Docker Hub.
 pub fn registry_name(address: &str) -> &str {
     let name = address.split_once("://").map_or(address, |(_, rest)| rest);
     match name.split('/').next().unwrap_or_default() {
@@ -70,7 +70,7 @@ fn invalid(reason: &str) -> Error {
     Error::invalid(format!("invalid X-Registry-Auth header: {reason}"))
 }
 
-/// The user, the password and the token; `None` if all are empty.
+/// Parses the username, password and identity token. Returns `None` if all are empty.
 fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
     fields.reject_if_set("registrytoken")?;
     let (mut username, mut password) = (fields.string("username")?, fields.string("password")?);
@@ -80,7 +80,7 @@ fn credentials(mut fields: Fields) -> Result<Option<[String; 3]>> {
         let pair = pair.and_then(|pair| String::from_utf8(pair).ok());
         let pair = pair.as_deref().and_then(|pair| pair.split_once(':'));
         let (user, secret) =
-            pair.ok_or_else(|| invalid("auth must be USER:PASSWORD in base 64"))?;
+            pair.ok_or_else(|| invalid("auth must be base64-encoded USER:PASSWORD"))?;
         (username, password) = (user.to_owned(), secret.to_owned());
     }
     let identity_token = fields.string("identitytoken")?;

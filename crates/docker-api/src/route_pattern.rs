@@ -3,7 +3,8 @@
 //! A pattern has at most one wildcard. `*` matches one path segment, and `**` matches one or more, because image names contain
 //! slashes.
 
-/// Returns the part of `path` that the wildcard matches, which is empty if there is none. `None` if the path does not match.
+/// Returns the part of `path` that the wildcard matches, or an empty string if the pattern has no wildcard. Returns
+/// `None` if the path does not match.
 pub fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     let Some((prefix, rest)) = pattern.split_once('*') else {
         return (pattern == path).then_some("");

@@ -1,4 +1,4 @@
-//! The calls of the API by kind of object, as Docker's documentation has them.
+//! API routes, grouped by resource as in the Docker Engine API reference.
 
 mod auth;
 mod build;
@@ -26,7 +26,7 @@ use axum::http::StatusCode;
 use crate::api::Api;
 use crate::error::Error;
 
-/// First parts of paths that Docker's daemon answers.
+/// First path segments of the Docker Engine API endpoints.
 const RESOURCES: &[&str] = &[
     "auth",
     "build",
@@ -51,10 +51,10 @@ const RESOURCES: &[&str] = &[
     "volumes",
 ];
 
-/// Largest body of a request, bytes: what managers take of a client at most.
+/// Maximum request body size in bytes. Matches the managers' limit for client requests.
 const MAX_BODY_SIZE: usize = 8 << 20;
 
-/// All routes over `api`.
+/// Builds the router with `api` as its state.
 pub fn router(api: Api) -> Router {
     registered()
         .fallback(fallback)
@@ -63,7 +63,7 @@ pub fn router(api: Api) -> Router {
         .with_state(api)
 }
 
-/// Returns all routes, without fallbacks or state. Each needs an audit rule in [`crate::record`].
+/// Returns all routes, without fallbacks or state. Each route needs an audit rule in [`crate::audit`].
 pub fn registered() -> Router<Api> {
     Router::new()
         .merge(auth::routes())
@@ -86,7 +86,7 @@ pub fn registered() -> Router<Api> {
         .merge(volumes::routes())
 }
 
-/// Docker's calls that are not built are refused by name, all else does not exist.
+/// Reports unimplemented Docker endpoints as unsupported, and returns 404 for any other path.
 async fn fallback(request: Request) -> Error {
     let path = request.uri().path();
     match path.split('/').nth(1) {

@@ -1,4 +1,4 @@
-//! Connections of the API: accepted within limits, and ended when the daemon stops, whatever clients do.
+//! HTTP server for the API. Limits concurrent connections and closes them at shutdown, regardless of client behavior.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -31,18 +31,18 @@ use crate::drain_body::DrainOnDrop;
 use crate::error::Error;
 use crate::listener::{ClientConn, Listener};
 
-/// Open connections: more than tools of a host keep, few enough that a flood of them costs little memory.
+/// Maximum number of open connections: enough for the tools on a host, and low enough to bound memory use during a flood.
 const MAX_CONNECTIONS: usize = 2304;
-/// Most memory for what a connection has sent and nobody has read. Longest headers are those with credentials of registries.
+/// Maximum read buffer size per connection in bytes. Must fit the largest headers, which contain registry credentials.
 const MAX_BUFFER_SIZE: usize = 64 << 10;
-/// A client that sends no request for so long is idle: it opens another connection when it has one.
+/// Idle timeout for a connection. Clients reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Requests that are being answered when the daemon stops end by then.
+/// Grace period for in-flight requests at shutdown.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// After an error of accept (out of descriptors) the next try waits.
+/// Delay before retrying after an accept error, such as file descriptor exhaustion.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves `routes` at `entrance` until cancelled.
+/// Serves `routes` on `listener` until `cancel` is triggered.
 pub async fn serve<E: Listener>(listener: E, routes: Routers, cancel: CancellationToken) {
     let listener = Arc::new(listener);
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -58,7 +58,7 @@ pub async fn serve<E: Listener>(listener: E, routes: Routers, cancel: Cancellati
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "could not accept a connection for Docker's API");
+                tracing::warn!(%error, "failed to accept Docker API connection");
                 sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
@@ -67,7 +67,7 @@ pub async fn serve<E: Listener>(listener: E, routes: Routers, cancel: Cancellati
     connections.wait().await;
 }
 
-/// The next connection, once there is a place for it: until then it waits in the kernel's queue.
+/// Accepts the next connection once a permit is available. Until then, connections wait in the kernel's backlog.
 async fn accept<E: Listener>(
     listener: &E,
     permits: &Arc<Semaphore>,
@@ -91,7 +91,7 @@ async fn handle_connection<E: Listener>(
         serve_connection(client, handle, routes, cancel).await;
     };
     match account {
-        // A throttled connection would notice its eviction late, and keep other callers from connecting until then.
+        // A throttled connection would detect its eviction late and block other callers from connecting until then.
         Some(account) => drop(evicted.run_until_cancelled(account.run(serving)).await),
         None => serving.await,
     }
@@ -117,7 +117,7 @@ async fn route(
     }
 }
 
-/// Answers a client that was let in, until it has gone. See [`Entrance::handle`] for the second handle.
+/// Serves an admitted client until it disconnects. See [`Listener::handle`] for the second handle.
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
     handle: Option<UnixStream>,
@@ -149,17 +149,17 @@ pub async fn serve_connection<S>(
             connection.as_mut().graceful_shutdown();
             match timeout(DRAIN_TIMEOUT, connection).await {
                 Ok(result) => result,
-                // The client does not read, or its stream has no end.
+                // The client is not reading, or the response is an endless stream.
                 Err(_) => return,
             }
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection for Docker's API ended early");
+        tracing::debug!(%error, "Docker API connection closed with an error");
     }
 }
 
-/// Says when it is dropped that the client is no longer being answered.
+/// Marks the connection as idle on drop.
 struct BusyGuard(Arc<AtomicBool>);
 
 impl Drop for BusyGuard {
@@ -168,7 +168,8 @@ impl Drop for BusyGuard {
     }
 }
 
-/// The same answer, after which the client counts as idle. A connection that becomes a stream is busy until its end.
+/// Wraps `response` so that the connection becomes idle once the body is sent. An upgraded connection remains busy until
+/// it closes.
 fn idle_after(response: Response, is_busy: Arc<AtomicBool>) -> Response {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response;
@@ -189,7 +190,7 @@ async fn wait_for_hangup(handle: Option<UnixStream>) {
         if ready.is_write_closed() {
             return;
         }
-        // Nothing is written here: this only asks to be told of the next change.
+        // Does not write; clears the readiness to wait for the next change.
         let _ = handle.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
     }
 }
@@ -207,14 +208,14 @@ mod tests {
     use super::*;
     use crate::{Access, Socket};
 
-    /// A client of a server whose only answer is `routes`.
+    /// Starts a server for `routes`, connects and sends `GET /`.
     async fn connect(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
         let (mut client, cancel, serving) = open(routes).await;
         client.write_all(b"GET / HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n").await.unwrap();
         (client, cancel, serving)
     }
 
-    /// Like [`connect`], but the client has asked for nothing yet.
+    /// Like [`connect`], but does not send a request.
     async fn open(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
@@ -236,10 +237,10 @@ mod tests {
         client.read_exact(&mut response).await.unwrap();
         assert_eq!(&response, b"HTTP/1.1 200 OK");
         cancel.cancel();
-        timeout(DRAIN_TIMEOUT * 5, serving).await.expect("the server ends").unwrap();
+        timeout(DRAIN_TIMEOUT * 5, serving).await.expect("server should stop").unwrap();
     }
 
-    /// Tells when it is dropped.
+    /// Notifies on drop.
     struct DropNotifier(Arc<Notify>);
 
     impl Drop for DropNotifier {
@@ -256,7 +257,7 @@ mod tests {
         let head = format!("POST / HTTP/1.1\r\nHost: d\r\nContent-Length: {}\r\n", body.len());
         client.write_all(head.as_bytes()).await.unwrap();
         client.write_all(b"Connection: close\r\n\r\n").await.unwrap();
-        client.write_all(&body).await.expect("all is taken");
+        client.write_all(&body).await.expect("server should read the entire body");
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
         assert!(
@@ -308,6 +309,6 @@ mod tests {
         let (client, ..) = connect(routes).await;
         started.notified().await;
         drop(client);
-        timeout(DRAIN_TIMEOUT * 5, dropped.notified()).await.expect("its request ends");
+        timeout(DRAIN_TIMEOUT * 5, dropped.notified()).await.expect("request should be canceled");
     }
 }

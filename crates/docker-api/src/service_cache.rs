@@ -1,4 +1,4 @@
-//! Services as texts in JSON, kept from list to list: tools ask for all of them every few seconds, and few have changed.
+//! Cache of serialized services. Tools list all services every few seconds, and few services change between requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,33 +7,33 @@ use parking_lot::Mutex;
 use swarm_api::Service;
 use swarm_api::object::Stored;
 
-/// Texts that are kept at most. Each has about two kilobytes.
+/// Maximum number of cache entries. Each entry is about 2 KB.
 const MAX_ENTRIES: usize = 5_000;
 
-/// Clones share it.
+/// Serialized services, keyed by ID. Clones share the same cache.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceCache(Arc<Mutex<HashMap<String, Entry>>>);
 
 #[derive(Debug)]
 struct Entry {
-    /// Of the service that it shows.
+    /// Version of the service when it was serialized.
     version: u64,
     json: Arc<str>,
 }
 
 impl ServiceCache {
-    /// The text of `service`, of which the id and version are enough, if it is kept.
+    /// Returns the cached JSON for `service`. Only the ID and version of `service` are used.
     pub fn get(&self, service: &Service) -> Option<Arc<str>> {
         let entries = self.0.lock();
         let entry = entries.get(&service.id).filter(|entry| entry.version == service.version())?;
         Some(entry.json.clone())
     }
 
-    /// Keeps the text of `service`.
+    /// Caches the JSON for `service`.
     pub fn insert(&self, service: &Service, json: &Arc<str>) {
         let mut entries = self.0.lock();
         if entries.len() >= MAX_ENTRIES {
-            // Most are of services that were removed, or there are too many for all to be kept.
+            // Either most entries belong to removed services, or there are too many services to cache.
             entries.clear();
         }
         let entry = Entry { version: service.version(), json: json.clone() };

@@ -1,5 +1,5 @@
-//! A service's spec as Docker's clients send it. Every field that Docker has is taken over or refused by name; those that it
-//! does not know, but that this cluster shows to its clients, are taken over as well.
+//! Parses Docker's `ServiceSpec`. Every Docker field is either converted or rejected by name. The extension fields that
+//! this API returns are accepted as well.
 
 mod container;
 mod endpoint;
@@ -19,7 +19,7 @@ use crate::fields::Fields;
 
 pub use extensions::preserve as preserve_extensions;
 
-/// The spec that `spec` says.
+/// Parses a service spec.
 pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
     let mut name = spec.string("Name")?;
     if name.is_empty() {
@@ -45,7 +45,8 @@ pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
     Ok(service)
 }
 
-/// As Docker has it: one task, and as many at a time as there are to be.
+/// Parses the service mode. As in Docker, replicas and concurrency default to 1, and total completions default to the
+/// concurrency.
 fn mode(mut modes: Fields) -> Result<Option<Mode>> {
     let mut parsed = Vec::new();
     if let Some(mut mode) = modes.optional_object("Replicated")? {
@@ -107,7 +108,7 @@ fn networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
 }
 
 fn requirements(mut requirements: Fields) -> Result<ResourceRequirements> {
-    // Docker has them since version 1.52 of its API.
+    // Added in Docker API 1.52.
     requirements.reject_if_set("SwapBytes")?;
     requirements.reject_if_set("MemorySwappiness")?;
     Ok(ResourceRequirements {

@@ -1,5 +1,5 @@
-//! What a client has begun to change is done to its end, also if the client goes meanwhile: a container would be half started, or
-//! half stopped.
+//! Runs mutating requests to completion even if the client disconnects, so that containers are not left partially
+//! started or stopped.
 
 use axum::extract::{Request, State};
 use axum::http::Method;
@@ -7,20 +7,20 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tokio_util::task::TaskTracker;
 
-/// Passes a request on. If it changes something, its answer is made whether or not anybody waits for it.
+/// Middleware that runs mutating requests in a separate task, which is not canceled if the client disconnects.
 pub async fn run_to_completion(
     State(mutations): State<TaskTracker>,
     request: Request,
     next: Next,
 ) -> Response {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    // This one waits for what others do, which may take for ever.
+    // `/wait` can block indefinitely, so it must remain cancelable.
     if is_read || request.uri().path().ends_with("/wait") {
         return next.run(request).await;
     }
     match swarm_budget::spawn(mutations.track_future(next.run(request))).await {
         Ok(response) => response,
-        // It is never aborted.
+        // The task is never aborted, so this must be a panic.
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }

@@ -1,4 +1,4 @@
-//! Clients from other machines, whom the managers know.
+//! Remote API clients that are registered with the managers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,28 +9,28 @@ use swarm_client::Client;
 
 use crate::error::Error;
 
-/// Somebody who uses the cluster from another machine.
+/// An authenticated remote user.
 #[derive(Debug, Clone)]
 pub struct User {
     pub client: ApiClient,
     pub remote_addr: Option<SocketAddr>,
 }
 
-/// Gives the connection to the cluster on which a user speaks for himself.
+/// Creates a cluster client that acts on behalf of a user.
 pub type ClientFactory = Arc<dyn Fn(&User) -> Client + Send + Sync>;
 
 impl User {
-    /// Whether he may do everything.
+    /// Returns whether the user has the admin role.
     pub fn is_admin(&self) -> bool {
         self.client.role() == ClientRole::Admin
     }
 
-    /// Says that he may not do this.
+    /// Returns a 403 error that denies `action` to this user.
     pub fn permission_denied(&self, action: &str) -> Error {
         let (name, role) = (&self.client.name, self.client.role().as_str());
         let permissions = self.client.describe_permissions();
         let message =
-            format!("{action} is not for client {name}: with the role {role} it may {permissions}");
+            format!("{action} is not permitted for client {name}: role {role} may {permissions}");
         Error::new(StatusCode::FORBIDDEN, message)
     }
 }

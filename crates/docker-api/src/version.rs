@@ -1,5 +1,5 @@
-//! Versions of the API: a request may name one in its path, `/v1.44/version`. All are answered in the same shape, that of
-//! [`NEWEST`], which older clients read as well.
+//! API version negotiation. A request may specify a version in its path, as in `/v1.44/version`. All responses use the
+//! schema of [`MAX_VERSION`], which older clients can also parse.
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -11,23 +11,23 @@ use tower::ServiceExt;
 
 use crate::error::Error;
 
-/// Newest version. Later ones drop fields that tools of today still read.
+/// Maximum supported API version. Later versions remove fields that current tools still use.
 pub const MAX_VERSION: Version = Version { major: 1, minor: 51 };
-/// Oldest version: some tools ask for it whatever the daemon offers.
+/// Minimum supported API version. Some tools request it regardless of the daemon's version.
 pub const MIN_VERSION: Version = Version { major: 1, minor: 24 };
 
-/// The release of Docker's engine whose API this is. Tools compare it with the oldest one that they work with.
+/// Docker Engine release that corresponds to this API version. Tools compare it with their minimum supported release.
 const ENGINE_VERSION: &str = "28.5.2";
 
-/// Bytes of a refusal.
+/// Maximum size in bytes of a plain-text error body.
 const MAX_ERROR_SIZE: usize = 4096;
 
-/// How a daemon of our `version` is called where Docker's own would say its version.
+/// Returns the version string that is reported as the Docker Engine version, for `swarmd` release `version`.
 pub fn server_version(version: &str) -> String {
     format!("{ENGINE_VERSION}+swarmd.{version}")
 }
 
-/// A version of the API.
+/// A Docker Engine API version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     major: u32,
@@ -35,7 +35,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// As in `1.42`.
+    /// Creates a version such as `1.42`.
     pub const fn new(major: u32, minor: u32) -> Self {
         Self { major, minor }
     }
@@ -47,15 +47,15 @@ impl std::fmt::Display for Version {
     }
 }
 
-/// What stands behind the version in a path, and the headers that every answer has.
+/// The unversioned routes and the headers that are added to every response.
 #[derive(Clone)]
 struct Versioned {
     routes: Router,
     headers: HeaderMap,
 }
 
-/// `routes` under paths with and without a version. Handlers find the [`Version`] among the request's extensions. `product`
-/// is how the daemon calls itself.
+/// Serves `routes` with and without a version prefix. Handlers can read the [`Version`] from the request extensions.
+/// `product` is the version in the `Server` header.
 pub fn router(routes: Router, product: &str) -> Router {
     let headers = [
         ("api-version", MAX_VERSION.to_string()),
@@ -64,7 +64,7 @@ pub fn router(routes: Router, product: &str) -> Router {
         ("server", format!("Docker/{product} (linux)")),
     ];
     let header = |(name, value): (&'static str, String)| {
-        // Versions are letters, digits and dots: none is left out.
+        // Versions contain only letters, digits and dots, so no header is dropped.
         Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
     };
     let headers = headers.into_iter().filter_map(header).collect();
@@ -80,19 +80,19 @@ async fn dispatch(State(versioned): State<Versioned>, mut request: Request) -> R
     response
 }
 
-/// A refusal in the form that clients read, also if it is the framework's own: that is plain text.
+/// Converts axum's plain-text rejections to the JSON error format that clients expect.
 async fn to_json_error(response: Response) -> Response {
     let kind = response.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
     if !response.status().is_client_error() || !kind.starts_with(b"text/plain") {
         return response;
     }
     let status = response.status();
-    // Without its text, the status says enough.
+    // If the body cannot be read, the status alone is sufficient.
     let text = to_bytes(response.into_body(), MAX_ERROR_SIZE).await.unwrap_or_default();
     Error::new(status, String::from_utf8_lossy(&text)).into_response()
 }
 
-/// Takes the version out of the request's path.
+/// Validates the version prefix and strips it from the request path.
 fn strip_version(request: &mut Request) -> Result<(), Error> {
     let uri = request.uri();
     let (version, path) = split_version(uri.path());
@@ -114,7 +114,7 @@ fn strip_version(request: &mut Request) -> Result<(), Error> {
     Ok(())
 }
 
-/// The version that a path begins with, or the newest, and the path without it.
+/// Splits a path into its version and the remainder. The version defaults to [`MAX_VERSION`].
 fn split_version(path: &str) -> (Version, &str) {
     let parse = || {
         let (version, rest) = path.strip_prefix("/v")?.split_once('/')?;

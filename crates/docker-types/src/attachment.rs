@@ -1,5 +1,5 @@
-//! What services and tasks show of the networks that they are in. They are stored with bare addresses and ids of networks;
-//! Docker shows addresses with the length of their prefix, and a task's networks whole.
+//! Network information embedded in services and tasks. The store holds plain addresses and network IDs, whereas Docker
+//! reports addresses in CIDR notation and embeds the full network in each task attachment.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use swarm_api::{Network, NetworkAttachment, VirtualIp};
 
 use crate::{ObjectBuilder, map, object_header};
 
-/// Networks by id, ready to be shown many times.
+/// Index of networks by ID, with precomputed JSON.
 #[derive(Debug, Default)]
 pub struct Networks(HashMap<String, NetworkEntry>);
 
@@ -20,7 +20,7 @@ struct NetworkEntry {
 }
 
 impl Networks {
-    /// Of these.
+    /// Builds the index from a list of networks.
     pub fn new(networks: &[Network]) -> Self {
         let to_entry = |network: &Network| {
             let entry =
@@ -30,13 +30,13 @@ impl Networks {
         Self(networks.iter().map(to_entry).collect())
     }
 
-    /// A service's address in a network. One whose network is unknown, because it was just removed, is nobody's.
+    /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example because it was just removed.
     pub(crate) fn virtual_ip(&self, ip: &VirtualIp) -> Option<Value> {
         let address = self.0.get(&ip.network_id)?.with_prefix(&ip.address)?;
         Some(json!({"NetworkID": ip.network_id, "Addr": address}))
     }
 
-    /// A task's part in a network.
+    /// Converts a task's network attachment.
     pub(crate) fn attachment(&self, attachment: &NetworkAttachment) -> Option<Value> {
         let entry = self.0.get(&attachment.network_id)?;
         let addresses: Vec<String> = entry.with_prefix(&attachment.address).into_iter().collect();
@@ -56,7 +56,7 @@ impl NetworkEntry {
     }
 }
 
-/// A network as a task's attachment has it, which is not how a list of networks does.
+/// Converts a network to the format used in task attachments, which differs from the network list format.
 fn embedded_network(network: &Network) -> Value {
     let spec = network.spec.clone().unwrap_or_default();
     let annotations = spec.annotations.unwrap_or_default();

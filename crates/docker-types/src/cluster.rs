@@ -1,4 +1,4 @@
-//! The cluster as JSON: `GET /swarm`, and a part of `GET /info`.
+//! Cluster JSON for `GET /swarm` and the cluster section of `GET /info`.
 
 use serde_json::{Value, json};
 use swarm_api::{Cluster, ClusterSpec, defaults};
@@ -6,17 +6,17 @@ use swarm_api::{Cluster, ClusterSpec, defaults};
 use crate::tls::RootCas;
 use crate::{ObjectBuilder, map, nanos, object_header};
 
-/// Docker's managers hold elections after ten heartbeats. Ours go by time, and refuse other numbers.
+/// Docker's default election timeout, in heartbeats. Elections here are time-based, so any other value is rejected.
 pub const ELECTION_TICK: u64 = 10;
-/// As [`ELECTION_TICK`].
+/// Docker's default heartbeat tick. See [`ELECTION_TICK`].
 pub const HEARTBEAT_TICK: u64 = 1;
 
-/// Without the tokens, as every client may see it.
+/// Converts a cluster without its join tokens, so the result is safe for any client.
 pub fn info(cluster: &Cluster) -> Value {
     cluster_info(cluster).build()
 }
 
-/// With the tokens by which nodes join.
+/// Converts a cluster, including its join tokens.
 pub fn swarm(cluster: &Cluster) -> Value {
     let tokens = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.clone());
     let tokens = tokens.unwrap_or_default();

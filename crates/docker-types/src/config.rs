@@ -1,11 +1,11 @@
-//! A config as JSON; its data in base 64, as Docker has it.
+//! Config JSON. The data is base64-encoded, matching Docker.
 
 use serde_json::Value;
 use swarm_api::Config;
 
 use crate::{ObjectBuilder, base64, map, object_header, templating};
 
-/// `config inspect`.
+/// Converts a config to the `config inspect` format.
 pub fn config(config: &Config) -> Value {
     let spec = config.spec.clone().unwrap_or_default();
     let annotations = spec.annotations.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What tables and pages say of tasks and services, in the words of Docker's commands.
+//! Display strings for tasks and services in CLI tables and the web UI, matching Docker CLI output.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,7 @@ use swarm_api::{PortConfig, PublishMode, Service, Task, TaskState};
 use crate::task::state;
 use crate::time::human_duration;
 
-/// The image as users wrote it: `name:tag`.
+/// Returns the image reference in its familiar `name:tag` form, without the digest.
 pub fn without_digest(image: &str) -> String {
     match ImageRef::parse(image) {
         Ok(parsed) if parsed.tag.is_some() => ImageRef { digest: None, ..parsed }.familiar(),
@@ -16,7 +16,7 @@ pub fn without_digest(image: &str) -> String {
     }
 }
 
-/// Why the task is not running; empty when it is, or when it ended as it should.
+/// Returns the reason a task is not running. Empty if the task is running or exited normally.
 pub fn reason(task: &Task) -> &str {
     let Some(status) = &task.status else { return "" };
     if !status.err.is_empty() {
@@ -26,12 +26,12 @@ pub fn reason(task: &Task) -> &str {
         TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => {
             &status.message
         }
-        // The message of other tasks only repeats their state.
+        // In other states, the message only repeats the state.
         _ => "",
     }
 }
 
-/// Like [`reason`], and for a starting task what it waits for.
+/// Like [`reason`], but also explains the delay for a task that has not started yet.
 pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
     if !task.eviction_reason.is_empty() && task.desired_state() >= TaskState::Shutdown {
         return task.eviction_reason.clone();
@@ -45,7 +45,7 @@ pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
         let remaining = due.saturating_sub(swarm_api::time::unix_nanos(now));
         let failures = match task.consecutive_failures {
             0 | 1 => String::new(),
-            n => format!(", after {n} failures in a row"),
+            n => format!(", after {n} consecutive failures"),
         };
         return match u64::try_from(remaining) {
             Ok(remaining @ 1..) => {
@@ -54,27 +54,27 @@ pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
                     human_duration(Duration::from_nanos(remaining)).to_lowercase()
                 )
             }
-            _ => "waits for the task before it to stop".to_owned(),
+            _ => "waiting for the previous task to stop".to_owned(),
         };
     }
-    // The message is useful only if it says more than the state.
+    // Omit the message if it only repeats the state.
     let message = task.status.as_ref().map_or("", |s| s.message.as_str());
     let is_starting = matches!(task.state(), TaskState::Preparing | TaskState::Starting);
     if is_starting && message != state(task.state()) { message.to_owned() } else { String::new() }
 }
 
-/// Capitalises a word.
+/// Converts the first character to uppercase.
 pub fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map_or_else(String::new, |c| c.to_uppercase().chain(chars).collect())
 }
 
-/// The mode of a service, such as `replicated job`.
+/// Returns the service mode, such as `replicated job`.
 pub fn mode(service: &Service) -> String {
     service.mode_name().replace('-', " ")
 }
 
-/// Ports that are bound on the task's node: `*:8080->80/tcp`.
+/// Formats the ports bound on the task's node, such as `*:8080->80/tcp`.
 pub fn host_ports(task: &Task) -> String {
     let ports = task.status.as_ref().map_or(&[][..], |s| &s.host_ports);
     let parts: Vec<String> = ports
@@ -89,7 +89,7 @@ pub fn host_ports(task: &Task) -> String {
     parts.join(",")
 }
 
-/// Ports that are published on every node, with neighbours combined to ranges: `*:80-81->80-81/tcp`.
+/// Formats ingress ports, merging consecutive ports into ranges such as `*:80-81->80-81/tcp`.
 pub fn ports(ports: &[PortConfig]) -> String {
     let mut ingress: Vec<&PortConfig> =
         ports.iter().filter(|p| p.is_ingress() && p.published != 0).collect();
@@ -141,7 +141,7 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(400);
         let mut waiting = task(TaskState::Ready, "prepared");
         waiting.desired_state = TaskState::Ready.into();
-        assert_eq!(waiting_reason(&waiting, now), "waits for the task before it to stop");
+        assert_eq!(waiting_reason(&waiting, now), "waiting for the previous task to stop");
         waiting.start_after = Some(Timestamp { seconds: 408, nanos: 0 });
         assert_eq!(waiting_reason(&waiting, now), "starts in 8 seconds");
         let preparing = |message| task(TaskState::Preparing, message);

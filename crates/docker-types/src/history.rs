@@ -1,4 +1,4 @@
-//! The versions of a service, and what each of them changed.
+//! Service version history, including the fields changed by each version.
 
 use prost_types::Timestamp;
 use serde_json::Value;
@@ -6,18 +6,18 @@ use swarm_api::{Service, ServiceSpec};
 
 use crate::spec;
 
-/// A spec that a service has or had.
+/// A current or previous service spec.
 #[derive(Debug)]
 pub struct Version<'a> {
     pub number: u64,
     pub spec: &'a ServiceSpec,
-    /// Not known of the oldest one that is kept, unless it is the first.
+    /// Time at which this version became current. Unknown for the oldest retained version, unless it is version 1.
     pub since: Option<Timestamp>,
-    /// Names of the settings that differ from the version before, as `service inspect` shows them.
+    /// Fields that differ from the previous version, named as in `service inspect`.
     pub changed: Vec<String>,
 }
 
-/// All versions that are kept, the present one first.
+/// Returns all retained versions, newest first.
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
     let first = service.meta.as_ref().and_then(|m| m.created_at);
     let mut since =
@@ -39,7 +39,7 @@ pub fn versions(service: &Service) -> Vec<Version<'_>> {
 fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut names = Vec::new();
     collect_changed_keys(&spec::service(before), &spec::service(after), &mut names);
-    // These change without a new version.
+    // Changing these fields does not create a new version.
     names.retain(|name| !matches!(name.as_str(), "Replicas" | "ForceUpdate"));
     names
 }

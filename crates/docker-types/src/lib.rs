@@ -1,4 +1,4 @@
-//! The cluster's objects as the JSON of Docker's Engine API, for `swarmctl … inspect` and for Docker's own clients.
+//! Converts cluster objects to Docker Engine API JSON, for `swarmctl … inspect` and for Docker clients.
 #![forbid(unsafe_code)]
 
 pub mod attachment;
@@ -24,18 +24,18 @@ use swarm_api::Meta;
 
 use crate::time::rfc3339;
 
-/// A JSON object under construction.
+/// Builder for a JSON object.
 #[derive(Default)]
 pub struct ObjectBuilder(Map<String, Value>);
 
 impl ObjectBuilder {
-    /// Sets a field.
+    /// Sets a field unconditionally.
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.0.insert(key.to_owned(), value.into());
         self
     }
 
-    /// Sets a field unless its value is empty: null, false, 0, "", [] or {}.
+    /// Sets a field unless the value is empty (null, false, 0, "", [] or {}), like Go's `omitempty`.
     pub fn opt(self, key: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
         match is_empty(&value) {
@@ -44,7 +44,7 @@ impl ObjectBuilder {
         }
     }
 
-    /// Sets a field if there is a value, be it empty: what Docker has a pointer for.
+    /// Sets a field if the value is `Some`, even if it is empty. Corresponds to a pointer field in Docker's types.
     pub fn some(self, key: &str, value: Option<impl Into<Value>>) -> Self {
         match value {
             Some(value) => self.set(key, value),
@@ -52,7 +52,7 @@ impl ObjectBuilder {
         }
     }
 
-    /// The object.
+    /// Returns the finished object.
     pub fn build(self) -> Value {
         Value::Object(self.0)
     }
@@ -69,7 +69,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// What every object begins with.
+/// Creates a builder with the fields common to all objects: ID, version and timestamps.
 fn object_header(id: &str, meta: Option<&Meta>) -> ObjectBuilder {
     ObjectBuilder::default()
         .set("ID", id)
@@ -78,30 +78,30 @@ fn object_header(id: &str, meta: Option<&Meta>) -> ObjectBuilder {
         .set("UpdatedAt", rfc3339(meta.and_then(|m| m.updated_at.as_ref())))
 }
 
-/// A map of strings as an object.
+/// Converts a string map to a JSON object.
 fn map(values: &BTreeMap<String, String>) -> Value {
     values.iter().map(|(k, v)| (k.clone(), Value::from(v.as_str()))).collect::<Map<_, _>>().into()
 }
 
-/// What fills a config or secret in, or null.
+/// Returns the `Templating` driver of a config or secret, or null if unset.
 fn templating(driver: &str) -> Value {
     if driver.is_empty() { Value::Null } else { json!({ "Name": driver }) }
 }
 
-/// Bytes as Go's JSON has them.
+/// Encodes bytes as standard base64, matching Go's JSON encoding.
 fn base64(data: &[u8]) -> String {
     use base64::Engine;
     base64::engine::general_purpose::STANDARD.encode(data)
 }
 
-/// Nanoseconds, or null.
+/// Converts a duration to nanoseconds, or null if unset.
 fn nanos(duration: Option<&Duration>) -> Value {
     duration.map_or(Value::Null, |d| {
         Value::from(d.seconds.saturating_mul(1_000_000_000).saturating_add(i64::from(d.nanos)))
     })
 }
 
-/// Every element shaped by `shape`.
+/// Converts each element with `convert` and returns a JSON array.
 fn list<T>(items: &[T], convert: impl Fn(&T) -> Value) -> Value {
     items.iter().map(convert).collect::<Vec<_>>().into()
 }

@@ -1,4 +1,4 @@
-//! A network as JSON.
+//! Network JSON.
 
 mod members;
 
@@ -13,16 +13,16 @@ pub use members::{Members, peers, verbose};
 use crate::time::rfc3339_or_zero;
 use crate::{ObjectBuilder, map};
 
-/// By this option Docker's overlay networks tell their number on the wire.
+/// Driver option that Docker uses to report an overlay network's VXLAN IDs.
 const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// `network inspect`.
+/// Converts a network to the `network inspect` format.
 pub fn network(network: &Network) -> Value {
     let spec = network.spec.clone().unwrap_or_default();
     let annotations = spec.annotations.unwrap_or_default();
     let created = network.meta.as_ref().and_then(|m| m.created_at.as_ref());
     let is_local = network.scope() == "local";
-    // Those of the node that have no addresses to give.
+    // These node-local drivers do not allocate addresses.
     let has_no_ipam = matches!(spec.driver.as_str(), "host" | "null");
     let subnets = if has_no_ipam { Value::Null } else { ipam(network) };
     let mut options = spec.driver_opts;
@@ -43,7 +43,7 @@ pub fn network(network: &Network) -> Value {
         .set("Ingress", spec.ingress)
         .set("ConfigFrom", json!({"Network": ""}))
         .set("ConfigOnly", false)
-        // Managers know them, too: see `containers`.
+        // Managers can also populate this field; see `containers`.
         .set("Containers", if is_local { json!({}) } else { Value::Null })
         .set("Encrypted", network.is_encrypted())
         .opt("VNI", network.vni)
@@ -52,7 +52,7 @@ pub fn network(network: &Network) -> Value {
         .build()
 }
 
-/// Every subnet that the network has, with what was asked for it.
+/// Returns the IPAM config for each allocated subnet, including the requested options.
 fn ipam(network: &Network) -> Value {
     let requested = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
     let mut subnets = vec![(network.subnet.as_str(), network.gateway.as_str())];
@@ -71,7 +71,7 @@ fn ipam(network: &Network) -> Value {
     configs.collect::<Vec<_>>().into()
 }
 
-/// Which containers of these tasks are in the network, by their ids.
+/// Returns the containers of `tasks` that are attached to the network, keyed by container ID.
 pub fn containers(network: &Network, tasks: &[Task]) -> Value {
     let subnets = network.subnets();
     let mut endpoints = Map::new();
@@ -92,7 +92,7 @@ pub fn containers(network: &Network, tasks: &[Task]) -> Value {
     endpoints.into()
 }
 
-/// Also stands for the container's end in a network, which has no id of its own.
+/// Returns the task's container ID. Also used as the endpoint ID, because endpoints have no separate ID.
 fn container_id(task: &Task) -> &str {
     let container = task.status.as_ref().and_then(|status| status.container.as_ref());
     container.map_or("", |container| &container.container_id)
@@ -109,7 +109,7 @@ fn ipv6_with_prefix(network: &Network, address: &str) -> String {
     network.ipv6_subnet().map_or_else(String::new, |net| format!("{ipv6}/{}", net.prefix_len()))
 }
 
-/// The IPv6 address that goes with an IPv4 one; empty where there is none.
+/// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is none.
 fn ipv6_address(network: &Network, address: &str) -> String {
     let pair = network.ipv6_subnet().zip(address.parse().ok());
     pair.map_or_else(String::new, |(net, address)| subnet::derive_ipv6(net, address).to_string())

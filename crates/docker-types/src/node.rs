@@ -1,4 +1,4 @@
-//! A node as JSON.
+//! Node JSON.
 
 use serde_json::{Value, json};
 use swarm_api::{
@@ -8,7 +8,7 @@ use swarm_api::{
 use crate::tls::RootCas;
 use crate::{ObjectBuilder, list, map, object_header};
 
-/// `active`, `pause` or `drain`.
+/// Returns `active`, `pause` or `drain`.
 pub fn availability(availability: NodeAvailability) -> &'static str {
     match availability {
         NodeAvailability::Active => "active",
@@ -17,7 +17,7 @@ pub fn availability(availability: NodeAvailability) -> &'static str {
     }
 }
 
-/// `unknown`, `down`, `ready` or `disconnected`.
+/// Returns `unknown`, `down`, `ready` or `disconnected`.
 pub fn state(state: NodeState) -> &'static str {
     match state {
         NodeState::NodeUnknown => "unknown",
@@ -27,7 +27,7 @@ pub fn state(state: NodeState) -> &'static str {
     }
 }
 
-/// `worker` or `manager`.
+/// Returns `worker` or `manager`.
 pub fn role(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Worker => "worker",
@@ -35,7 +35,7 @@ pub fn role(role: NodeRole) -> &'static str {
     }
 }
 
-/// `unknown`, `unreachable` or `reachable`.
+/// Returns `unknown`, `unreachable` or `reachable`.
 pub fn reachability(reachability: Reachability) -> &'static str {
     match reachability {
         Reachability::Unknown => "unknown",
@@ -44,12 +44,12 @@ pub fn reachability(reachability: Reachability) -> &'static str {
     }
 }
 
-/// `node inspect`.
+/// Converts a node to the `node inspect` format.
 pub fn node(node: &Node) -> Value {
     with_roots(node, &RootCas::default())
 }
 
-/// With what the node says of its certificate, by the roots of its cluster.
+/// Like [`node`], but also populates `TLSInfo` from the node's reported certificate and the cluster's root CAs.
 pub fn with_roots(node: &Node, roots: &RootCas) -> Value {
     let spec = node.spec.clone().unwrap_or_default();
     let annotations = spec.annotations.clone().unwrap_or_default();

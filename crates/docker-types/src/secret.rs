@@ -1,11 +1,11 @@
-//! A secret as JSON: never its data.
+//! Secret JSON. The secret data is never included.
 
 use serde_json::Value;
 use swarm_api::Secret;
 
 use crate::{ObjectBuilder, map, object_header, templating};
 
-/// `secret inspect`.
+/// Converts a secret to the `secret inspect` format.
 pub fn secret(secret: &Secret) -> Value {
     let spec = secret.spec.clone().unwrap_or_default();
     let annotations = spec.annotations.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A service as JSON.
+//! Service JSON.
 
 use serde_json::{Value, json};
 use swarm_api::{
@@ -10,7 +10,7 @@ use crate::attachment::Networks;
 use crate::time::{rfc3339, rfc3339_or_zero};
 use crate::{ObjectBuilder, list, object_header, spec};
 
-/// Docker's name for an update's state; empty while there is none.
+/// Returns Docker's name for an update state, or an empty string if there is no update.
 pub fn update_state(state: UpdateState) -> &'static str {
     match state {
         UpdateState::UpdateNone => "",
@@ -23,7 +23,7 @@ pub fn update_state(state: UpdateState) -> &'static str {
     }
 }
 
-/// `service inspect`, and an element of the list of services.
+/// Converts a service to the format used by `service inspect` and the service list.
 pub fn service(service: &Service, networks: &Networks) -> Value {
     let endpoint = service.endpoint.as_ref().map(|e| endpoint(e, networks));
     object_header(&service.id, service.meta.as_ref())
@@ -36,7 +36,7 @@ pub fn service(service: &Service, networks: &Networks) -> Value {
         .build()
 }
 
-/// `ServiceStatus`, which elements of the list have if it is asked for.
+/// Returns the `ServiceStatus` object, which is included in the service list on request.
 pub fn status(counts: &ServiceCounts) -> Value {
     json!({
         "RunningTasks": counts.running,
@@ -54,7 +54,7 @@ fn scale_event(scale_event: &ScaleEvent) -> Value {
     })
 }
 
-/// Docker's two fields first.
+/// Converts a job status. Docker's two standard fields precede the extensions.
 fn job(status: &JobStatus) -> Value {
     let latest = status.runs.last();
     ObjectBuilder::default()
@@ -76,7 +76,7 @@ fn run(run: &JobRun) -> Value {
         .build()
 }
 
-/// `active`, `complete`, `failed` or `replaced`.
+/// Returns `active`, `complete`, `failed` or `replaced`.
 pub fn run_state(state: RunState) -> &'static str {
     match state {
         RunState::Active => "active",

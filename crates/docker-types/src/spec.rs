@@ -1,5 +1,4 @@
-//! A service's spec as JSON, part by part. Keys that Docker leaves out are left out here, keys that it always writes are there;
-//! those that it does not know come last in each part.
+//! Service spec JSON. Fields are omitted or included exactly as in Docker; extension fields are appended to each object.
 
 mod container;
 
@@ -15,7 +14,7 @@ use crate::{ObjectBuilder, list, map, nanos};
 
 pub use container::userns_mode;
 
-/// The whole.
+/// Converts a service spec.
 pub fn service(spec: &ServiceSpec) -> Value {
     let labels = spec.annotations.as_ref().map(|annotations| map(&annotations.labels));
     let mut template = spec.task.as_ref().map(task).unwrap_or_default();
@@ -73,7 +72,7 @@ fn schedule(s: &Schedule) -> Value {
         .build()
 }
 
-/// `forbid`, `allow` or `replace`.
+/// Returns `forbid`, `allow` or `replace`.
 pub fn concurrency(concurrency: Concurrency) -> &'static str {
     match concurrency {
         Concurrency::Forbid => "forbid",
@@ -86,7 +85,7 @@ fn dependency(d: &Dependency) -> Value {
     json!({"Service": d.service, "Condition": dependency_condition(d.condition())})
 }
 
-/// As compose files have it.
+/// Returns the Compose name of a dependency condition.
 pub fn dependency_condition(condition: DependencyCondition) -> &'static str {
     match condition {
         DependencyCondition::ServiceStarted => "service_started",
@@ -95,7 +94,7 @@ pub fn dependency_condition(condition: DependencyCondition) -> &'static str {
     }
 }
 
-/// What its tasks are.
+/// Converts a task spec (`TaskTemplate`).
 pub fn task(spec: &TaskSpec) -> Value {
     ObjectBuilder::default()
         .some("ContainerSpec", spec.container.as_ref().map(container::container))
@@ -140,7 +139,7 @@ fn resource_values(r: &Resources) -> Value {
         .build()
 }
 
-/// Countable resources; each name is one of its own.
+/// Converts generic resources. Each named resource produces a separate entry.
 pub fn generic(resources: &[GenericResource]) -> Value {
     let mut entries = Vec::new();
     for GenericResource { kind, count, names } in resources {
@@ -153,7 +152,7 @@ pub fn generic(resources: &[GenericResource]) -> Value {
     entries.into()
 }
 
-/// `any`, `on-failure` or `none`.
+/// Returns `any`, `on-failure` or `none`.
 pub fn condition(condition: RestartCondition) -> &'static str {
     match condition {
         RestartCondition::Any => "any",
@@ -188,7 +187,7 @@ fn placement(p: &Placement) -> Value {
         .build()
 }
 
-/// `pause`, `continue` or `rollback`.
+/// Returns `pause`, `continue` or `rollback`.
 pub fn failure_action(action: FailureAction) -> &'static str {
     match action {
         FailureAction::FailurePause => "pause",
@@ -197,7 +196,7 @@ pub fn failure_action(action: FailureAction) -> &'static str {
     }
 }
 
-/// `stop-first` or `start-first`.
+/// Returns `stop-first` or `start-first`.
 pub fn order(order: UpdateOrder) -> &'static str {
     match order {
         UpdateOrder::StopFirst => "stop-first",
@@ -216,12 +215,12 @@ fn update_config(u: &UpdateConfig) -> Value {
         .build()
 }
 
-/// The shortest number that is this one in 32 bits: 0.4, and not 0.4000000059604645.
+/// Widens an `f32` using its shortest decimal representation, to produce 0.4 rather than 0.4000000059604645.
 fn ratio(ratio: f32) -> f64 {
     ratio.to_string().parse().unwrap_or_default()
 }
 
-/// `vip` or `dnsrr`.
+/// Returns `vip` or `dnsrr`.
 pub fn endpoint_mode(mode: EndpointMode) -> &'static str {
     match mode {
         EndpointMode::Vip => "vip",
@@ -229,7 +228,7 @@ pub fn endpoint_mode(mode: EndpointMode) -> &'static str {
     }
 }
 
-/// How it is reached.
+/// Converts an endpoint spec.
 pub fn endpoint(e: &EndpointSpec) -> Value {
     let policy = (e.lb_policy() != LbPolicy::RoundRobin).then(|| lb_policy(e.lb_policy()));
     ObjectBuilder::default()
@@ -240,7 +239,7 @@ pub fn endpoint(e: &EndpointSpec) -> Value {
         .build()
 }
 
-/// Who gets the next connection.
+/// Returns the name of a load balancing policy.
 pub fn lb_policy(policy: LbPolicy) -> &'static str {
     match policy {
         LbPolicy::RoundRobin => "round-robin",
@@ -249,7 +248,7 @@ pub fn lb_policy(policy: LbPolicy) -> &'static str {
     }
 }
 
-/// One published port.
+/// Converts a published port.
 pub fn port(p: &PortConfig) -> Value {
     ObjectBuilder::default()
         .opt("Name", p.name.as_str())

@@ -1,4 +1,4 @@
-//! A task as JSON.
+//! Task JSON.
 
 use serde_json::{Value, json};
 use swarm_api::{Task, TaskState, TaskStatus};
@@ -7,7 +7,7 @@ use crate::attachment::Networks;
 use crate::time::rfc3339_or_zero;
 use crate::{ObjectBuilder, list, object_header, spec};
 
-/// `inspect` of a task, and an element of the list of tasks.
+/// Converts a task to the format used by `inspect` and the task list.
 pub fn task(task: &Task, networks: &Networks) -> Value {
     let attachments = task.networks.iter().filter_map(|a| networks.attachment(a));
     let spec = task.spec.as_deref().map(|spec| {
@@ -51,7 +51,7 @@ fn status(status: Option<&TaskStatus>) -> Value {
         .build()
 }
 
-/// A state's name in lower case.
+/// Returns the lowercase name of a task state.
 pub fn state(state: TaskState) -> &'static str {
     match state {
         TaskState::New => "new",
@@ -71,7 +71,7 @@ pub fn state(state: TaskState) -> &'static str {
     }
 }
 
-/// The state of that name.
+/// Parses a task state from its lowercase name.
 pub fn parse_state(name: &str) -> Option<TaskState> {
     ALL_STATES.into_iter().find(|s| state(*s) == name)
 }

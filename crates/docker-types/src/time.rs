@@ -1,4 +1,4 @@
-//! Points in time as Docker writes them.
+//! Timestamp and duration formatting compatible with Docker.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// RFC 3339 in UTC with nanoseconds; empty for a time that is not set.
+/// Formats a timestamp as RFC 3339 in UTC with nanosecond precision. Returns an empty string if unset.
 pub fn rfc3339(time: Option<&Timestamp>) -> String {
     time.and_then(|t| jiff::Timestamp::new(t.seconds, t.nanos).ok())
         .map_or_else(String::new, |t| format!("{t:.9}"))
 }
 
-/// The same where Docker always has a time: Go's zero for one that is not set.
+/// Like [`rfc3339`], but returns Go's zero time if unset. Used for fields that Docker always includes.
 pub fn rfc3339_or_zero(time: Option<&Timestamp>) -> String {
     let text = rfc3339(time);
     if text.is_empty() { "0001-01-01T00:00:00Z".to_owned() } else { text }
 }
 
-/// The time that a text in RFC 3339 says.
+/// Parses an RFC 3339 timestamp.
 pub fn parse(text: &str) -> Option<Timestamp> {
     let time: jiff::Timestamp = text.parse().ok()?;
     Some(Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() })
 }
 
-/// `About a minute`, `3 hours`: one unit, rounded down, in Docker's words.
+/// Formats an approximate duration with a single unit, such as `About a minute` or `3 hours`. Matches Docker's wording.
 pub fn human_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let hours = (seconds + HOUR / 2) / HOUR;

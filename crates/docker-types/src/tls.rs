@@ -1,12 +1,12 @@
-//! Which root a cluster and its nodes trust, and whose key signed their certificates: Docker's `TLSInfo`. While a root is
-//! replaced, its clients compare the two to tell how far the nodes are.
+//! Docker's `TLSInfo`: the trusted root CAs and the certificate issuer of a cluster or node. During root CA rotation,
+//! Docker clients compare the two to report progress.
 
 use serde_json::Value;
 use swarm_api::{NodeTlsInfo, RootCa};
 
 use crate::{ObjectBuilder, base64};
 
-/// The roots that a cluster has: the present one, and the one that is to come while it is replaced.
+/// Root CAs of a cluster: the current root and, during a rotation, the next one.
 #[derive(Debug, Default)]
 pub struct RootCas(Vec<RootCert>);
 
@@ -19,7 +19,7 @@ struct RootCert {
 }
 
 impl RootCas {
-    /// Those of `ca`; one whose certificate cannot be read is left out.
+    /// Parses the roots in `ca`, skipping invalid certificates.
     pub fn new(ca: Option<&RootCa>) -> Self {
         let Some(ca) = ca else { return Self::default() };
         let current = RootCert::parse(&ca.digest, &ca.certificate_pem);
@@ -28,13 +28,14 @@ impl RootCas {
         Self(current.into_iter().chain(next).collect())
     }
 
-    /// Of the cluster: certificates are issued by the newest root, and the present one is trusted until all nodes have one.
+    /// Returns the cluster's `TLSInfo`. The newest root issues certificates, while the current root remains trusted
+    /// until all nodes have rotated.
     pub(crate) fn cluster_tls_info(&self) -> Value {
         let trusted = self.0.first().map_or("", |root| &root.certificate);
         tls_info(trusted, self.0.last())
     }
 
-    /// Of a node, which tells its roots by their digests.
+    /// Returns a node's `TLSInfo`. Nodes identify roots by digest.
     pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> Value {
         let find = |digest: &String| self.0.iter().find(|root| root.digest == *digest);
         let trusted = tls.trust_roots.iter().filter_map(find);
@@ -70,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// Self-signed, with P-256 keys; valid for a century.
+    /// Self-signed P-256 certificates, valid for 100 years.
     const OLD: &str = include_str!("tls/old.pem");
     const NEW: &str = include_str!("tls/new.pem");
 

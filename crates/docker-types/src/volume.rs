@@ -1,4 +1,4 @@
-//! A volume as JSON.
+//! Volume JSON.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use swarm_api::Volume;
 use crate::time::rfc3339_or_zero;
 use crate::{ObjectBuilder, map};
 
-/// A map without entries is none to Docker's volumes.
+/// Converts a map, or returns null if it is empty, matching Docker's volume output.
 fn or_null(values: &BTreeMap<String, String>) -> Value {
     if values.is_empty() { Value::Null } else { map(values) }
 }
 
-/// By this label Docker's clients know volumes that were made for one container alone.
+/// Label that Docker uses to mark anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// `volume inspect`.
+/// Converts a volume to the `volume inspect` format.
 pub fn volume(volume: &Volume) -> Value {
     let mut labels = volume.labels.clone();
     if volume.anonymous {

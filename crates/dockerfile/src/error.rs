@@ -1,10 +1,10 @@
-//! What is wrong with a Dockerfile, and where.
+//! Dockerfile parse errors.
 
-/// An instruction that cannot be understood.
+/// An invalid instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dockerfile parse error on line {line}: {message}")]
 pub struct ParseError {
-    /// The line on which the instruction begins. The first one is 1.
+    /// Line on which the instruction starts (1-based).
     pub line: usize,
     pub message: String,
 }

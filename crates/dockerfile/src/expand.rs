@@ -1,7 +1,7 @@
-//! Fills in variables, and takes the quotes away.
+//! Variable substitution and quote removal.
 //!
-//! `${x:-y}`, `${x:+y}` and `${x:?why}` say what happens to a variable that is missing or empty (without the colon: missing);
-//! `#`, `##`, `%` and `%%` cut off its beginning or end, `/` and `//` replace a part of it.
+//! `${x:-y}`, `${x:+y}` and `${x:?message}` handle a variable that is unset or empty (without the colon: only unset).
+//! `#`, `##`, `%` and `%%` remove a prefix or suffix; `/` and `//` replace a substring.
 
 use std::cell::Cell;
 use std::iter::Peekable;
@@ -9,27 +9,27 @@ use std::str::Chars;
 
 use crate::glob::Glob;
 
-/// The value of a variable, if there is one.
+/// Callback that returns the value of a variable, or `None` if it is unset.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Most bytes of a text with its variables. Each line may double what the one before it has made.
+/// Maximum size of an expanded string, in bytes. Without a limit, every line could double the size of a value.
 const MAX_LENGTH: usize = 1 << 20;
 /// Maximum total bytes of the variables that one instruction substitutes.
 const INSTRUCTION_BUDGET: usize = 4 << 20;
-/// Most variables within one another.
+/// Maximum nesting depth of substitutions.
 const MAX_DEPTH: usize = 32;
-/// Most letters of a value that is compared with a pattern, part by part.
+/// Maximum length in bytes of a value used in pattern substitution.
 const MAX_MATCH_LENGTH: usize = 4096;
-/// Most bytes of such a pattern.
+/// Maximum length of a substitution pattern, in bytes.
 const MAX_PATTERN_LENGTH: usize = 256;
 
-/// A text as the instruction means it. `escape` is the letter before one that is to be taken as it is.
+/// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally.
 pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
     Budget::default().expand(text, escape, lookup)
 }
 
-/// Limits the total size of the variables that several expansions substitute. An instruction can have 100,000 words, and each
-/// can refer to the same large value. The default is the budget of one instruction.
+/// Limit on the total size of substituted values across several expansions. An instruction can have 100,000 arguments,
+/// each referring to the same large value. The default is the budget for one instruction.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -87,7 +87,7 @@ struct Expander<'a> {
 }
 
 impl Expander<'_> {
-    /// Reads up to one of these letters, and takes that too. Without any, up to the end.
+    /// Expands input up to and including a character in `stop`, or to the end of input if `stop` is `None`.
     fn expand_until(&mut self, stop: Option<&[char]>) -> Result<String, String> {
         let mut text = String::new();
         while let Some(ch) = self.rest.next() {
@@ -139,7 +139,7 @@ impl Expander<'_> {
                 '"' => return Ok(()),
                 '$' => text.push_str(&self.variable()?),
                 _ if ch == self.escape => {
-                    // Other letters keep what is before them.
+                    // The escape character is preserved before any other character.
                     let is_escapable = |next: &char| ['"', '$', self.escape].contains(next);
                     text.push(self.rest.next_if(is_escapable).unwrap_or(ch));
                 }
@@ -150,7 +150,7 @@ impl Expander<'_> {
         Err("unexpected end of statement while looking for matching double-quote".to_owned())
     }
 
-    /// What follows a dollar sign.
+    /// Expands the variable reference following a `$`.
     fn variable(&mut self) -> Result<String, String> {
         if self.rest.next_if_eq(&'{').is_none() {
             let name = self.parse_name();
@@ -164,7 +164,7 @@ impl Expander<'_> {
         }
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(format!("more than {MAX_DEPTH} variables within one another"));
+            return Err(format!("variable nesting exceeds the maximum depth of {MAX_DEPTH}"));
         }
         let value = (self.lookup)(&name);
         // The value was copied even if the modifier discards it, and a modifier can make it longer.
@@ -190,7 +190,7 @@ impl Expander<'_> {
         name
     }
 
-    /// The value after what the rest of `${…}` does to it.
+    /// Parses the remainder of `${…}` and applies its modifier to `value`.
     fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
         let unsupported = |modifier| format!("unsupported modifier ({modifier}) in substitution");
         let first = self.rest.next().ok_or("syntax error: missing '}'")?;
@@ -219,7 +219,7 @@ impl Expander<'_> {
         }
     }
 
-    /// What `-`, `+` and `?` make of a value. `None` for another letter.
+    /// Applies the `-`, `+` or `?` operator. Returns `None` for any other operator.
     fn apply_conditional(
         &mut self,
         operator: char,
@@ -246,17 +246,20 @@ impl Expander<'_> {
 fn check_length(text: &str) -> Result<(), String> {
     match text.len() {
         0..=MAX_LENGTH => Ok(()),
-        _ => Err(format!("with its variables, it is longer than {MAX_LENGTH} bytes")),
+        _ => Err(format!("expanded value is longer than {MAX_LENGTH} bytes")),
     }
 }
 
-/// Reads the pattern for a part of a value. Both must be short, because every letter is compared with all of it.
+/// Compiles a substitution pattern. The value and the pattern are both limited in length because matching time is
+/// proportional to their product.
 fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
     if value.len() > MAX_MATCH_LENGTH {
-        return Err(format!("a value of more than {MAX_MATCH_LENGTH} bytes cannot be cut"));
+        return Err(format!(
+            "pattern substitution is not supported for values longer than {MAX_MATCH_LENGTH} bytes"
+        ));
     }
     if pattern.len() > MAX_PATTERN_LENGTH {
-        return Err(format!("the pattern for a value has more than {MAX_PATTERN_LENGTH} bytes"));
+        return Err(format!("substitution pattern has more than {MAX_PATTERN_LENGTH} bytes"));
     }
     Glob::parse_text_pattern(pattern)
 }
@@ -284,7 +287,7 @@ fn replace(
     replace_all: bool,
 ) -> Result<String, String> {
     let pattern = compile_pattern(value, pattern)?;
-    // Where parts begin that fit. Looking for the end of one at each letter would take as long as the value is, each time.
+    // Find all match start offsets in one reverse pass. Attempting a match at every offset would take quadratic time.
     let start_offsets = pattern.reversed().unanchored().prefix_matches(value.chars().rev());
     let (mut output, mut copied_to) = (String::new(), 0);
     for start in start_offsets.iter().rev().map(|length| value.len() - length) {

@@ -1,57 +1,57 @@
-//! A whole Dockerfile.
+//! Parser for a complete Dockerfile.
 
 use crate::ParseError;
 use crate::instruction::{Argument, Instruction};
 use crate::lines::{self, Line};
 use crate::parse;
 
-/// Most instructions of a file. Generated ones have some hundreds.
+/// Maximum number of instructions per file. Generated Dockerfiles contain a few hundred.
 const MAX_STEPS: usize = 5000;
-/// Most stages. Each one keeps a configuration until the build ends.
+/// Maximum number of stages. Each stage's configuration is retained until the build finishes.
 const MAX_STAGES: usize = 1000;
-/// Lines around an error that people are shown.
+/// Number of context lines printed before and after an error.
 const CONTEXT_LINES: usize = 3;
 
-/// The stages of a file.
+/// A parsed Dockerfile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dockerfile {
-    /// The letter that takes the meaning from the one after it.
+    /// Escape character.
     pub escape: char,
-    /// Variables for the names of base images. Stages may take them over by name.
+    /// Global `ARG` declarations, available in `FROM`. A stage can import one by redeclaring its name.
     pub arguments: Vec<Argument>,
-    /// There is at least one.
+    /// Build stages; never empty.
     pub stages: Vec<Stage>,
 }
 
-/// An image that is made of another one.
+/// A build stage: a `FROM` instruction and the steps that follow it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stage {
     pub line: usize,
-    /// The text of `FROM`.
+    /// Source text of the `FROM` instruction.
     pub text: String,
     pub name: Option<String>,
-    /// The image or stage that it begins with, with its variables.
+    /// Base image or stage name, before variable expansion.
     pub base: String,
     pub platform: Option<String>,
     pub steps: Vec<Step>,
 }
 
-/// An instruction, and where it is from.
+/// An instruction with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// Where it begins and ends. An instruction that came with a base image has the line of `FROM`.
+    /// First and last line number. `ONBUILD` triggers from a base image use the line of the `FROM` instruction.
     pub lines: (usize, usize),
-    /// As it is written.
+    /// Source text of the instruction.
     pub text: String,
     pub instruction: Instruction,
 }
 
 impl Dockerfile {
-    /// Reads a file.
+    /// Parses a Dockerfile.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let lines::Lines { escape, lines } = lines::parse(text)?;
         if let Some(line) = lines.get(MAX_STEPS) {
-            let message = format!("more than {MAX_STEPS} instructions");
+            let message = format!("too many instructions: more than {MAX_STEPS}");
             return Err(ParseError::new(line.numbers.0, message));
         }
         let mut file = Self { escape, arguments: Vec::new(), stages: Vec::new() };
@@ -59,7 +59,10 @@ impl Dockerfile {
             let number = line.numbers.0;
             if parse::split_keyword(&line.text).0 == "FROM" {
                 if file.stages.len() == MAX_STAGES {
-                    return Err(ParseError::new(number, format!("more than {MAX_STAGES} stages")));
+                    return Err(ParseError::new(
+                        number,
+                        format!("too many build stages: more than {MAX_STAGES}"),
+                    ));
                 }
                 let stage = parse_stage(line, escape)
                     .map_err(|message| ParseError::new(number, message))?;
@@ -84,7 +87,7 @@ impl Dockerfile {
     }
 }
 
-/// Reads an instruction that a base image has for those that are built on it. `line` is where that is named.
+/// Parses an `ONBUILD` trigger inherited from a base image. `line` is the line that references the image.
 pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
     let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.message))?;
     match parsed.lines.as_slice() {
@@ -93,7 +96,7 @@ pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
     }
 }
 
-/// The lines around a step, as people are shown where an error is.
+/// Formats the source lines around a step for an error report.
 pub fn excerpt(text: &str, name: &str, (first, last): (usize, usize)) -> String {
     let mut output = format!("{name}:{first}\n--------------------\n");
     let start = first.saturating_sub(CONTEXT_LINES).max(1);
@@ -113,7 +116,7 @@ fn parse_step(line: &Line, escape: char) -> Result<Step, ParseError> {
     Ok(Step { lines: line.numbers, text: line.text.clone(), instruction })
 }
 
-/// `FROM [--platform=P] BASE [AS NAME]`
+/// Parses `FROM [--platform=P] BASE [AS NAME]`.
 fn parse_stage(line: &Line, escape: char) -> Result<Stage, String> {
     let (mut flags, rest) = parse::flags(parse::split_keyword(&line.text).1, escape)?;
     let platform = flags.take("platform");
@@ -171,7 +174,7 @@ mod tests {
             ("FROM a\n\nRUNN", 3, "unknown instruction: RUNN"),
             ("FROM a b", 1, "one or three"),
             ("FROM a AS 1b", 1, "invalid name"),
-            ("FROM --x=y a", 1, "unknown flag of FROM: --x"),
+            ("FROM --x=y a", 1, "unknown flag for FROM: --x"),
             (&"RUN a\n".repeat(5001), 5001, "more than 5000"),
             (&"FROM a\n".repeat(1001), 1001, "more than 1000"),
         ] {

@@ -1,11 +1,11 @@
-//! Patterns for paths and texts: `*`, `?`, `[a-z]`, and `**` for any number of folders.
+//! Glob matching for paths and strings: `*`, `?`, `[a-z]`, and `**` for any number of directories.
 //!
-//! All ways in which a pattern may match are followed at once, so that no pattern takes longer than its length times that of
-//! the text.
+//! The matcher simulates an NFA instead of backtracking, so matching time is bounded by the pattern length times the
+//! input length.
 
 use std::str::Chars;
 
-/// A pattern.
+/// A compiled glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<Token>);
 
@@ -14,13 +14,13 @@ enum Token {
     Literal(char),
     /// `?`
     AnyChar,
-    /// Letters of one name.
+    /// `*` in a path pattern: any characters within one path component.
     Component,
-    /// Any letters.
+    /// Any sequence of characters.
     AnySequence,
-    /// Begins folders that may be missing: the next token may be left out.
+    /// Marks the next token as optional, so that `**/` can match zero directories.
     Optional,
-    /// Any letters up to a slash, and that.
+    /// Any characters up to and including a slash.
     Directories,
     Class {
         is_negated: bool,
@@ -29,17 +29,17 @@ enum Token {
 }
 
 impl Glob {
-    /// Reads a pattern for paths, in which `*` stays within one name.
+    /// Parses a path pattern, in which `*` does not match `/`.
     pub fn parse_path_pattern(text: &str) -> Result<Self, String> {
         Self::parse(text, true)
     }
 
-    /// Reads a pattern for texts, in which `*` stands for anything.
+    /// Parses a string pattern, in which `*` matches any character.
     pub fn parse_text_pattern(text: &str) -> Result<Self, String> {
         Self::parse(text, false)
     }
 
-    /// Whether a text has letters that mean something in a pattern.
+    /// Returns whether `text` contains glob metacharacters.
     pub fn has_wildcards(text: &str) -> bool {
         text.contains(['*', '?', '['])
     }
@@ -71,12 +71,12 @@ impl Glob {
         Ok(Self(tokens))
     }
 
-    /// Whether it stands for all of `text`.
+    /// Returns whether the pattern matches all of `text`.
     pub fn matches(&self, text: &str) -> bool {
         self.prefix_matches(text.chars()).last() == Some(&text.len())
     }
 
-    /// The lengths of all beginnings of a text that it stands for, shortest first.
+    /// Returns the byte lengths of all matching prefixes of the input, shortest first.
     pub fn prefix_matches(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
         let mut active = vec![false; self.0.len() + 1];
         self.activate(&mut active, 0);
@@ -104,17 +104,17 @@ impl Glob {
         lengths
     }
 
-    /// The pattern for the same texts read backwards, if it is one for texts.
+    /// Returns a pattern that matches the reversed input. Only valid for string patterns.
     pub fn reversed(&self) -> Self {
         Self(self.0.iter().rev().cloned().collect())
     }
 
-    /// The same pattern behind any letters.
+    /// Returns a pattern that can start matching at any offset.
     pub fn unanchored(&self) -> Self {
         Self(std::iter::once(Token::AnySequence).chain(self.0.iter().cloned()).collect())
     }
 
-    /// Notes a place in the pattern, and those that follow it without a letter.
+    /// Activates `state` and every state reachable from it without consuming input.
     fn activate(&self, active: &mut [bool], state: usize) {
         let mut stack = vec![state];
         while let Some(state) = stack.pop() {
@@ -131,7 +131,7 @@ impl Glob {
 }
 
 impl Token {
-    /// Whether it may stand for this letter and more.
+    /// Returns whether the token can consume `ch` and continue matching.
     fn can_repeat(&self, ch: char) -> bool {
         match self {
             Self::Component => ch != '/',
@@ -140,7 +140,7 @@ impl Token {
         }
     }
 
-    /// Whether it may end with this letter.
+    /// Returns whether consuming `ch` completes the token.
     fn accepts(&self, ch: char) -> bool {
         match self {
             Self::Literal(literal) => *literal == ch,
@@ -155,7 +155,7 @@ impl Token {
     }
 }
 
-/// The rest of `[a-z]` after the bracket.
+/// Parses a character class such as `[a-z]`, starting after the opening bracket.
 fn parse_class(rest: &mut Chars<'_>) -> Option<Token> {
     let is_negated = rest.as_str().starts_with(['^', '!']);
     if is_negated {

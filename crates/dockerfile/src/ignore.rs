@@ -1,29 +1,29 @@
-//! `.dockerignore`: the files of a folder that no build sees.
+//! `.dockerignore` support: excludes files from the build context.
 
 use crate::glob::Glob;
 
-/// Most patterns of a file. Each path is compared with all of them.
+/// Maximum number of patterns per file. Every path is matched against all patterns.
 const MAX_PATTERNS: usize = 10_000;
 
-/// What is left out. The last pattern that fits a path or a folder above it decides.
+/// A set of exclusion patterns. The last pattern that matches a path or one of its parent directories takes precedence.
 #[derive(Debug, Clone, Default)]
 pub struct Ignore(Vec<Rule>);
 
 #[derive(Debug, Clone)]
 struct Rule {
     pattern: Glob,
-    /// Whether it takes back what the patterns before it say.
+    /// Whether the rule re-includes paths excluded by earlier rules (`!pattern`).
     is_exception: bool,
 }
 
 impl Ignore {
-    /// Reads a file. Lines that begin with `#` say nothing.
+    /// Parses a `.dockerignore` file. Lines starting with `#` are comments.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         Self::from_patterns(text.lines().filter(|line| !line.starts_with('#')))
     }
 
-    /// What single patterns leave out.
+    /// Creates a matcher from individual patterns.
     pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in patterns {
@@ -35,22 +35,22 @@ impl Ignore {
                 continue;
             }
             if rules.len() == MAX_PATTERNS {
-                return Err(format!("more than {MAX_PATTERNS} patterns"));
+                return Err(format!("too many patterns: more than {MAX_PATTERNS}"));
             }
             rules.push(Rule { pattern: Glob::parse_path_pattern(&path)?, is_exception });
         }
         Ok(Self(rules))
     }
 
-    /// Whether there is no pattern.
+    /// Returns whether the set contains no patterns.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a path, relative to the folder, is left out.
+    /// Returns whether `path`, relative to the build context, is excluded.
     pub fn ignores(&self, path: &str) -> bool {
         let path = clean(path);
-        // A pattern for a folder fits all that is in it.
+        // A pattern that matches a directory also matches its contents.
         let is_component_end =
             |end: &usize| path[*end..].is_empty() || path[*end..].starts_with('/');
         let is_match =
@@ -59,7 +59,7 @@ impl Ignore {
     }
 }
 
-/// A path without what means nothing in it.
+/// Normalizes a path by resolving `.` and `..` and removing empty components.
 fn clean(path: &str) -> String {
     let mut components: Vec<&str> = Vec::new();
     for component in path.split('/') {

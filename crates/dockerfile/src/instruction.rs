@@ -1,11 +1,11 @@
-//! What instructions say.
+//! Syntax tree types for Dockerfile instructions.
 
 use std::time::Duration;
 
 use crate::expand::{Budget, Lookup};
 use crate::lines::Heredoc;
 
-/// One instruction. `FROM` is a [`crate::Stage`].
+/// A Dockerfile instruction. `FROM` is represented by [`crate::Stage`] instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Instruction {
     Add(CopySpec),
@@ -15,11 +15,11 @@ pub enum Instruction {
     Entrypoint(Command),
     Env(Vec<(String, String)>),
     Expose(Vec<String>),
-    /// `None` takes the base's check away.
+    /// `None` disables the health check inherited from the base image.
     Healthcheck(Option<Healthcheck>),
     Label(Vec<(String, String)>),
     Maintainer(String),
-    /// An instruction for images that are built on this one.
+    /// A trigger that runs when the image is used as a base image.
     Onbuild(String),
     Run(Run),
     Shell(Vec<String>),
@@ -29,64 +29,64 @@ pub enum Instruction {
     Workdir(String),
 }
 
-/// A variable that whoever builds may set.
+/// A build argument declared with `ARG`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Argument {
     pub name: String,
     pub default: Option<String>,
 }
 
-/// A program with its arguments, or a line for the shell.
+/// A command in exec form or shell form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     Exec(Vec<String>),
     Shell(String),
 }
 
-/// `COPY` and `ADD`.
+/// Arguments and flags of `BACKUP_FILE` and `ADD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopySpec {
     pub sources: Vec<Source>,
     pub target: String,
-    /// The stage or image that has the sources. Without one, they are in the folder that is built.
+    /// Source stage or image. If `None`, sources are read from the build context.
     pub from: Option<String>,
     pub chown: Option<String>,
     pub chmod: Option<String>,
-    /// Patterns of what is left out.
+    /// Patterns of files to exclude.
     pub exclude: Vec<String>,
-    /// Whether the target has nothing to do with what was there.
+    /// Whether the copy is independent of the existing destination contents (`--link`).
     pub link: bool,
-    /// Whether sources keep the folders above them.
+    /// Whether the parent directories of the sources are preserved.
     pub parents: bool,
-    /// The digest that a source from the net must have.
+    /// Expected digest of a remote source.
     pub checksum: Option<String>,
-    /// Whether archives are unpacked. Each instruction has a default of its own.
+    /// Whether archives are extracted. The default depends on the instruction.
     pub unpack: Option<bool>,
-    /// Whether the files of a git repository come with their history.
+    /// Whether the `.git` directory of a Git source is preserved.
     pub keep_git_dir: bool,
 }
 
-/// Something to copy.
+/// A source of `BACKUP_FILE` or `ADD`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A path, a pattern or an address.
+    /// A path, glob pattern or URL.
     Path(String),
-    /// A document of the Dockerfile.
+    /// An inline heredoc.
     Heredoc(Heredoc),
 }
 
-/// `RUN`.
+/// Arguments and flags of `RUN_DURATION`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     pub command: Command,
     pub heredocs: Vec<Heredoc>,
-    /// Each one is `NAME=VALUE,…`.
+    /// Values of the `--mount` flags, each in the form `NAME=VALUE,…`.
     pub mounts: Vec<String>,
     pub network: Option<String>,
     pub security: Option<String>,
 }
 
-/// How containers of the image are checked.
+/// Health check configuration of an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Healthcheck {
     pub command: Command,
@@ -98,7 +98,7 @@ pub struct Healthcheck {
 }
 
 impl Instruction {
-    /// Fills in variables. In commands, the shell does that.
+    /// Expands variables in the arguments. Commands are left unchanged because the shell expands them.
     pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, String> {
         let budget = Budget::default();
         let expand_in_place = |text: &mut String| -> Result<(), String> {
@@ -131,7 +131,7 @@ impl Instruction {
 }
 
 impl Argument {
-    /// The default with its variables.
+    /// Returns the default value with variables expanded.
     pub fn value(
         &self,
         escape: char,

@@ -1,20 +1,20 @@
-//! Splits texts where they have blanks outside of quotes. Quotes stay: they are taken away when variables are filled in.
+//! Splits input at unquoted whitespace. Quotes are preserved here and removed during variable expansion.
 
 use std::str::Chars;
 
-/// The words of a text.
+/// Returns an iterator over the tokens of `text`.
 pub fn tokenize(text: &str, escape: char) -> Tokens<'_> {
     Tokens { rest: text.chars(), escape }
 }
 
-/// See [`words`].
+/// Iterator returned by [`tokenize`].
 pub struct Tokens<'a> {
     rest: Chars<'a>,
     escape: char,
 }
 
 impl<'a> Tokens<'a> {
-    /// What was not split yet.
+    /// Returns the unconsumed input.
     pub fn rest(&self) -> &'a str {
         self.rest.as_str().trim_start()
     }

@@ -1,8 +1,8 @@
-//! Dockerfiles: which stages they have, what each instruction says, and which files of a folder they never see. Pure.
+//! Dockerfile and `.dockerignore` parsing. This crate performs no I/O.
 //!
-//! A file is read in steps, each of which has a module: `lines` joins what belongs together, `words` and `read` take it apart,
-//! and [`Dockerfile::plan`] says which stages a target needs. Variables are filled in last, by [`Instruction::expand`], because
-//! their values are known only while an image is built.
+//! Parsing has several phases: `lines` joins continuation lines, `lexer` and `parse` split them into instructions, and
+//! [`Dockerfile::plan`] selects the stages that a target requires. Variables are expanded last, by
+//! [`Instruction::expand`], because their values are only available during the build.
 #![forbid(unsafe_code)]
 
 mod error;

@@ -1,47 +1,47 @@
-//! Joins the lines of a file that belong together: continued ones, and documents that begin with `<<NAME`.
+//! Groups physical lines into logical lines, handling line continuations and `<<NAME` heredocs.
 
 use crate::ParseError;
 use crate::lexer::tokenize;
 
-/// Most bytes of a Dockerfile. People write some kilobytes; documents within it may be longer.
+/// Maximum Dockerfile size in bytes. Typical files are a few kilobytes, but heredocs can be larger.
 const MAX_FILE_SIZE: usize = 4 << 20;
 
-/// Most documents of an instruction.
+/// Maximum number of heredocs per instruction.
 const MAX_HEREDOCS: usize = 1000;
 
-/// An instruction as it is written, without comments and line breaks.
+/// A logical line: the source text of one instruction without comments and line continuations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Where it begins and where it ends. The first line of a file is 1.
+    /// First and last line number, starting at 1.
     pub numbers: (usize, usize),
     pub text: String,
     pub heredocs: Vec<Heredoc>,
 }
 
-/// A document within the file.
+/// A heredoc attached to an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heredoc {
-    /// The word that ends it.
+    /// Delimiter that terminates the heredoc.
     pub name: String,
-    /// Whether variables in it are filled in: its name has no quotes.
+    /// Whether variables in the content are expanded, which is the case if the delimiter is unquoted.
     pub is_expanded: bool,
-    /// How it is announced, such as `<<-EOF`.
+    /// Opening marker, such as `<<-EOF`.
     pub marker: String,
     pub content: String,
 }
 
-/// Settings at the top of a file, and its instructions.
+/// The parser directives and logical lines of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lines {
-    /// The letter that continues a line, and takes the meaning from the one after it.
+    /// Escape character, also used for line continuation.
     pub escape: char,
     pub lines: Vec<Line>,
 }
 
-/// Reads a file.
+/// Splits a Dockerfile into logical lines.
 pub fn parse(text: &str) -> Result<Lines, ParseError> {
     if text.len() > MAX_FILE_SIZE {
-        return Err(ParseError::new(1, format!("longer than {MAX_FILE_SIZE} bytes")));
+        return Err(ParseError::new(1, format!("file is longer than {MAX_FILE_SIZE} bytes")));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let escape = parse_directives(text)?;
@@ -65,7 +65,7 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
         }
         let mut heredocs = find_heredocs(&text, escape);
         if heredocs.len() > MAX_HEREDOCS {
-            let message = format!("more than {MAX_HEREDOCS} heredocs");
+            let message = format!("too many heredocs: more than {MAX_HEREDOCS}");
             return Err(ParseError::new(index + 1, message));
         }
         for heredoc in &mut heredocs {
@@ -79,17 +79,17 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
     Ok(Lines { escape, lines })
 }
 
-/// A line without its end, and whether the next one belongs to it.
+/// Strips the line ending or continuation character. Also returns whether the line is continued.
 fn strip_continuation(line: &str, escape: char) -> (String, bool) {
     let trimmed = line.trim_end_matches([' ', '\t', '\r']);
     match trimmed.strip_suffix(escape) {
-        // An escape before it takes its meaning.
+        // An escaped escape character does not continue the line.
         Some(before) if !before.ends_with(escape) => (before.to_owned(), true),
         _ => (line.trim_end_matches('\r').to_owned(), false),
     }
 }
 
-/// The settings `# NAME=VALUE` that a file begins with. Gives the escape letter.
+/// Parses the leading `# NAME=VALUE` parser directives and returns the escape character.
 fn parse_directives(text: &str) -> Result<char, ParseError> {
     let mut seen: Vec<String> = Vec::new();
     let mut escape = '\\';
@@ -109,11 +109,11 @@ fn parse_directives(text: &str) -> Result<char, ParseError> {
                 }
             },
             "syntax" if !is_supported_frontend(value) => {
-                let hint = "only docker/dockerfile is built in";
+                let hint = "only the docker/dockerfile frontend is available";
                 return error(format!("syntax {value} is not supported: {hint}"));
             }
             "syntax" | "check" => {}
-            // What is unknown is a comment, and so is all that follows.
+            // An unknown directive is a comment and terminates directive parsing.
             _ => break,
         }
         seen.push(name);
@@ -121,14 +121,14 @@ fn parse_directives(text: &str) -> Result<char, ParseError> {
     Ok(escape)
 }
 
-/// Whether a syntax is the one that is read here, in any version.
+/// Returns whether `image` is any version of the standard Dockerfile frontend.
 fn is_supported_frontend(image: &str) -> bool {
     let name = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = name.split(['@', ':']).next().unwrap_or_default();
     ["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name)
 }
 
-/// The documents that follow an instruction, still empty.
+/// Returns the heredocs that an instruction opens, with empty content.
 fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
     let mut tokens = tokenize(text, escape);
     let mut name = tokens.next().unwrap_or_default().to_ascii_uppercase();
@@ -155,7 +155,7 @@ fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     })
 }
 
-/// Reads a document up to its end. Gives the line of that; `None` if there is none.
+/// Reads the heredoc content. Returns the line index of the delimiter, or `None` if the heredoc is unterminated.
 fn read_heredoc<'a>(
     heredoc: &mut Heredoc,
     rest: &mut impl Iterator<Item = (usize, &'a str)>,

@@ -1,4 +1,4 @@
-//! Takes the text of an instruction apart.
+//! Parser for individual instructions.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use crate::instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, 
 use crate::lexer::tokenize;
 use crate::lines::{Heredoc, Line};
 
-/// Most flags of an instruction.
+/// Maximum number of flags per instruction.
 const MAX_FLAGS: usize = 1000;
-/// Flags that may be repeated.
+/// Flags that can be specified more than once.
 const REPEATABLE_FLAGS: [&str; 2] = ["mount", "exclude"];
-/// Most arguments of an instruction.
+/// Maximum number of arguments per instruction.
 const MAX_ARGS: usize = 100_000;
 
-/// Reads an instruction that is not `FROM`. The error says nothing of the line.
+/// Parses any instruction except `FROM`. Errors do not include the line number.
 pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
     let (name, rest) = split_keyword(&line.text);
     let parser = Parser { name: &name, escape };
@@ -55,7 +55,7 @@ pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
     }
 }
 
-/// The first word of an instruction in capitals, and the others.
+/// Splits an instruction into its uppercased keyword and its arguments.
 pub fn split_keyword(text: &str) -> (String, &str) {
     let (name, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (name.to_ascii_uppercase(), rest.trim())
@@ -71,7 +71,7 @@ fn parse_onbuild(text: &str) -> Result<Instruction, String> {
     }
 }
 
-/// The words of a JSON list; `None` if the text is something else, such as the shell's `[ -f x ]`.
+/// Parses a JSON array of strings. Returns `None` if `text` is not a JSON array, such as the shell command `[ -f x ]`.
 fn parse_json_array(text: &str) -> Result<Option<Vec<String>>, String> {
     if !text.starts_with('[') {
         return Ok(None);
@@ -79,16 +79,16 @@ fn parse_json_array(text: &str) -> Result<Option<Vec<String>>, String> {
     let Ok(list) = serde_json::from_str::<Vec<serde_json::Value>>(text) else { return Ok(None) };
     let into_string = |value| match value {
         serde_json::Value::String(string) => Ok(string),
-        other => Err(format!("a JSON list may have texts only, not {other}")),
+        other => Err(format!("JSON array must contain only strings, not {other}")),
     };
     list.into_iter().map(into_string).collect::<Result<_, _>>().map(Some)
 }
 
-/// The settings `--NAME=VALUE` at the beginning of an instruction.
+/// The leading `--NAME=VALUE` flags of an instruction.
 pub struct Flags(pub Vec<(String, String)>);
 
 impl Flags {
-    /// Takes a setting out.
+    /// Removes a flag and returns its value.
     pub fn take(&mut self, name: &str) -> Option<String> {
         let index = self.0.iter().position(|(key, _)| key == name)?;
         Some(self.0.remove(index).1)
@@ -98,7 +98,7 @@ impl Flags {
         std::iter::from_fn(|| self.take(name)).collect()
     }
 
-    /// Whether a setting that may stand alone is on.
+    /// Removes and parses a boolean flag. A flag without a value is true.
     fn take_bool(&mut self, name: &str) -> Result<Option<bool>, String> {
         match self.take(name).as_deref() {
             None => Ok(None),
@@ -108,10 +108,10 @@ impl Flags {
         }
     }
 
-    /// The error for what was not taken.
+    /// Returns the error message for the first unconsumed flag.
     pub fn unknown_flag_error(&self, instruction: &str) -> String {
         let first = self.0.first().map_or("", |(name, _)| name);
-        format!("unknown flag of {instruction}: --{first}")
+        format!("unknown flag for {instruction}: --{first}")
     }
 
     fn ensure_empty(&self, instruction: &str) -> Result<(), String> {
@@ -125,7 +125,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// The settings at the beginning, and what follows them.
+    /// Parses the leading flags and returns them with the remaining input.
     fn flags<'t>(&self, text: &'t str) -> Result<(Flags, &'t str), String> {
         flags(text, self.escape)
     }
@@ -157,7 +157,7 @@ impl Parser<'_> {
         Ok(Instruction::Arg(arguments?))
     }
 
-    /// `NAME=VALUE …`, or the old form `NAME VALUE`.
+    /// Parses `NAME=VALUE …` or the legacy form `NAME VALUE`.
     fn pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
         let mut tokens = tokenize(text, self.escape);
         let first = tokens.next().unwrap_or_default();
@@ -268,7 +268,8 @@ impl Parser<'_> {
         let (start_period, start_interval) =
             (take_duration("start-period")?, take_duration("start-interval")?);
         let parse_retries = |text: String| {
-            text.parse().map_err(|_| format!("invalid --retries '{text}': want a whole number"))
+            text.parse()
+                .map_err(|_| format!("invalid --retries '{text}': expected a non-negative integer"))
         };
         let retries = flags.take("retries").map(parse_retries).transpose()?;
         flags.ensure_empty(self.name)?;
@@ -284,7 +285,7 @@ impl Parser<'_> {
     }
 }
 
-/// Reads the settings that a text begins with, and gives what follows them.
+/// Parses the leading flags of `text` and returns them with the remaining input.
 pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
     let (mut flags, mut rest) = (Vec::new(), text);
     while let Some(after) = rest.strip_prefix("--") {
@@ -292,7 +293,7 @@ pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
             return Ok((Flags(flags), after.trim_start()));
         }
         if flags.len() == MAX_FLAGS {
-            return Err(format!("more than {MAX_FLAGS} flags"));
+            return Err(format!("too many flags: more than {MAX_FLAGS}"));
         }
         let mut tokens = tokenize(rest, escape);
         let token = tokens.next().unwrap_or_default();
@@ -306,9 +307,9 @@ pub fn flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
     Ok((Flags(flags), rest))
 }
 
-/// Reads a time such as `1m30s` or `500ms`.
+/// Parses a duration such as `1m30s` or `500ms`.
 fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid --{name} '{text}': want a time such as 1m30s");
+    let invalid = || format!("invalid --{name} '{text}': expected a duration such as 1m30s");
     let (mut total, mut rest) = (0.0, text);
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;

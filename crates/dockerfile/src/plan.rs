@@ -1,4 +1,4 @@
-//! Which stages a target needs, and in which order they can be made.
+//! Resolves the stages required by a build target and their build order.
 
 use std::collections::BTreeMap;
 
@@ -10,35 +10,35 @@ use crate::instruction::Instruction;
 /// Maximum total bytes of the variables in one `FROM`, which substitutes an image reference and a platform.
 const FROM_BUDGET: usize = 8 << 10;
 
-/// The stages that are made, in the order of the file but for those that others need earlier. The last one is the target.
+/// The stages to build, in file order except that dependencies precede their dependents. The last stage is the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     pub stages: Vec<PlannedStage>,
 }
 
-/// A stage that is made.
+/// A stage selected for building.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedStage {
-    /// Its place in the file.
+    /// Index of the stage in the Dockerfile.
     pub index: usize,
     pub base: Base,
-    /// What the base image is to be for, if the file says so.
+    /// Platform of the base image, if specified with `--platform`.
     pub platform: Option<String>,
-    /// Places of other stages that must be made before it.
+    /// Indices of the stages that must be built first.
     pub dependencies: Vec<usize>,
 }
 
-/// What a stage begins with; `scratch` is nothing.
+/// The base of a stage. `scratch` is the empty image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Base {
     Scratch,
-    /// The stage at this place of the file.
+    /// Another stage, by index.
     Stage(usize),
     Image(String),
 }
 
 impl Dockerfile {
-    /// The place of the stage with this name or number, among those before `before`.
+    /// Returns the index of the stage with the given name or number, considering only indices below `before`.
     pub fn find_stage(&self, name: &str, before: usize) -> Option<usize> {
         let earlier = &self.stages[..before.min(self.stages.len())];
         let has_name = |stage: &Stage| {
@@ -48,12 +48,12 @@ impl Dockerfile {
         earlier.iter().rposition(has_name).or_else(by_number)
     }
 
-    /// The place of the stage that an instruction of the stage at `at` takes files from. That may be a later one.
+    /// Resolves a `--from` reference in stage `index` to a stage index. The referenced stage may be defined later in the file.
     pub fn find_source_stage(&self, name: &str, index: usize) -> Option<usize> {
         self.find_stage(name, index).or_else(|| self.find_stage(name, self.stages.len()))
     }
 
-    /// Plans what is needed for a target, or else for the last stage. `lookup` has the variables for names of base images.
+    /// Plans the build of `target`, which defaults to the last stage. `lookup` provides the variables for `FROM` instructions.
     pub fn plan(&self, target: Option<&str>, lookup: Lookup<'_>) -> Result<Plan, ParseError> {
         let count = self.stages.len();
         let target = match target.filter(|name| !name.is_empty()) {
@@ -73,8 +73,8 @@ impl Dockerfile {
         Ok(Plan { stages })
     }
 
-    /// All stages in the order of the file, but none before those that it needs. What is wrong with one counts only if that is
-    /// wanted.
+    /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped; they only cause
+    /// an error if the target requires them.
     fn sorted_stages(&self, lookup: Lookup<'_>) -> Result<Vec<PlannedStage>, ParseError> {
         let valid_stages =
             (0..self.stages.len()).filter_map(|index| self.plan_stage(index, lookup).ok());
@@ -96,7 +96,7 @@ impl Dockerfile {
         Err(ParseError::new(*line, format!("circular dependency detected on stage: {name}")))
     }
 
-    /// Plans the stage at this place.
+    /// Resolves the base, platform and dependencies of the stage at `index`.
     pub fn plan_stage(&self, index: usize, lookup: Lookup<'_>) -> Result<PlannedStage, ParseError> {
         let stage = &self.stages[index];
         let budget = Budget::new(FROM_BUDGET);
@@ -109,7 +109,7 @@ impl Dockerfile {
                 return Err(ParseError::new(stage.line, message));
             }
             "scratch" => Base::Scratch,
-            // A number would be the name of an image.
+            // A number in `FROM` is an image name, not a stage index.
             _ => match self.find_stage(&name, index).filter(|_| name.parse::<usize>().is_err()) {
                 Some(other) => Base::Stage(other),
                 None => Base::Image(name),
@@ -134,7 +134,7 @@ impl Dockerfile {
     }
 }
 
-/// Names of the stages and images that an instruction takes files from.
+/// Returns the names of the stages and images that an instruction copies or mounts files from.
 fn sources(instruction: &Instruction) -> impl Iterator<Item = String> {
     let (copy_source, mounts) = match instruction {
         Instruction::Copy(copy) => (copy.from.clone(), &[][..]),

@@ -1,10 +1,10 @@
-//! What holds for every file, whatever is in it.
+//! Property tests for the parser.
 
 use proptest::prelude::*;
 
 use crate::{Dockerfile, Glob, Ignore, expand};
 
-/// A text of pieces that mean something to the parser, in any order.
+/// Generates a random sequence of syntactically significant fragments.
 fn arb_dockerfile() -> impl Strategy<Value = String> {
     let fragment = prop_oneof![
         6 => proptest::sample::select(vec![

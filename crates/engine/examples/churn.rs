@@ -1,6 +1,7 @@
-//! Measures what containers cost: CPU and wall time of create, start, wait and remove, one after
-//! another and many at once, and the memory of an idle container's shim. Run as root:
-//! `cargo run --release -p swarm-engine --example churn -- target/release/swarmd-shim`.
+//! Benchmarks the container lifecycle: CPU and wall time of create, start, wait and remove, both sequentially and
+//! concurrently, and the memory usage of an idle shim.
+//!
+//! Run as root: `cargo run --release -p swarm-engine --example churn -- target/release/swarmd-shim`.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -35,12 +36,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         cycle(&engine, &rootfs).await?;
     }
     let wall = started_at.elapsed() / SERIAL;
-    println!("one after another: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL);
+    println!("sequential: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL);
 
     let (started_at, cpu) = (Instant::now(), cpu_time());
     let starts = (0..PARALLEL).map(|_| start(&engine, &rootfs, &["sleep", "1000"]));
     let ids = futures::future::try_join_all(starts).await?;
-    println!("{PARALLEL} at once: {:?} until all run", started_at.elapsed());
+    println!("{PARALLEL} concurrent: {:?} until all are running", started_at.elapsed());
     let mut shims = Vec::new();
     for state in engine.list() {
         shims.extend(state.pid.and_then(parent).and_then(pss));
@@ -50,16 +51,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let started_at = Instant::now();
     let removals = ids.iter().map(|id| stop_and_remove(&engine, id));
     futures::future::try_join_all(removals).await?;
-    println!("{PARALLEL} at once: {:?} until all are removed", started_at.elapsed());
-    println!("{PARALLEL} at once: {:?} CPU each", (cpu_time() - cpu) / PARALLEL as u32);
+    println!("{PARALLEL} concurrent: {:?} until all are removed", started_at.elapsed());
+    println!("{PARALLEL} concurrent: {:?} CPU each", (cpu_time() - cpu) / PARALLEL as u32);
     let single = start(&engine, &rootfs, &["sleep", "1000"]).await?;
     let alone = engine.inspect(&single)?.pid.and_then(parent).and_then(pss);
-    println!("idle shim alone: {} KiB PSS", alone.unwrap_or(0));
+    println!("single idle shim: {} KiB PSS", alone.unwrap_or(0));
     stop_and_remove(&engine, &single).await?;
     Ok(())
 }
 
-/// Ends what is left when the measurement fails half way.
+/// Kills leftover containers and removes their cgroups if the benchmark fails.
 struct Cleanup(String);
 
 impl Drop for Cleanup {
@@ -94,12 +95,12 @@ async fn stop_and_remove(engine: &Engine, id: &str) -> Result<(), EngineError> {
     engine.remove(id, RemoveVolumes::Anonymous).await
 }
 
-/// CPU time of this process and of everything it started and awaited.
+/// Returns the CPU time of this process and its reaped children.
 fn cpu_time() -> Duration {
     let rusage = |target| {
-        // SAFETY: zero is a valid rusage, which the call fills.
+        // SAFETY: an all-zero `rusage` is valid, and `getrusage` overwrites it.
         let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-        // SAFETY: the pointer is to a live rusage.
+        // SAFETY: the pointer refers to a valid `rusage`.
         unsafe { libc::getrusage(target, &mut usage) };
         let time = |t: libc::timeval| {
             Duration::from_secs(t.tv_sec as u64) + Duration::from_micros(t.tv_usec as u64)
@@ -113,7 +114,7 @@ fn parent(pid: i32) -> Option<i32> {
     field(Path::new(&format!("/proc/{pid}/status")), "PPid:").map(|pid| pid as i32)
 }
 
-/// Proportional set size in KiB.
+/// Returns the proportional set size in KiB.
 fn pss(pid: i32) -> Option<u64> {
     field(Path::new(&format!("/proc/{pid}/smaps_rollup")), "Pss:")
 }

@@ -1,4 +1,4 @@
-//! Applies AppArmor profiles to containers. The host's administrator loads the profiles.
+//! Applies AppArmor profiles to containers. The host administrator is responsible for loading the profiles.
 
 use std::fs;
 use std::io::Write;
@@ -7,9 +7,10 @@ use std::path::Path;
 use pathrs::flags::OpenFlags;
 use pathrs::procfs::{ProcfsBase, ProcfsHandle};
 
-/// Where the kernel lists its security modules' state.
+/// Mount point of sysfs, which exposes the state of security modules.
 const SYSFS_ROOT: &str = "/sys";
-/// The files that set a process's profile: AppArmor's own, then the one that all security modules share on older kernels.
+/// Files in procfs that set the exec profile: the AppArmor-specific file, then the file shared by all security modules
+/// on older kernels.
 const EXEC_ATTR_PATHS: &[&str] = &["attr/apparmor/exec", "attr/exec"];
 
 /// Fails if the host cannot apply the profile.
@@ -21,7 +22,7 @@ fn check_in(sysfs: &Path, profile: &str) -> Result<(), String> {
     let enabled = fs::read_to_string(sysfs.join("module/apparmor/parameters/enabled"));
     if !enabled.is_ok_and(|text| text.starts_with('Y')) {
         return Err(format!(
-            "AppArmor profile {profile:?} is asked for, but this node has no AppArmor"
+            "AppArmor profile {profile:?} was requested, but AppArmor is not enabled on this node"
         ));
     }
     // Some hosts hide the list of profiles.
@@ -36,7 +37,7 @@ fn check_in(sysfs: &Path, profile: &str) -> Result<(), String> {
     }
 }
 
-/// Applies the profile to the next program that this process or a fork of it executes.
+/// Applies the profile on the next `exec` by this process or a forked child.
 pub fn apply_at_exec(profile: &str) -> Result<(), String> {
     let write = |path: &&str| {
         let flags = OpenFlags::O_WRONLY | OpenFlags::O_CLOEXEC;
@@ -52,7 +53,7 @@ pub fn apply_at_exec(profile: &str) -> Result<(), String> {
             Err(error) => last_error = error,
         }
     }
-    Err(format!("apply AppArmor profile {profile:?}: {last_error}"))
+    Err(format!("failed to apply AppArmor profile {profile:?}: {last_error}"))
 }
 
 #[cfg(test)]
@@ -63,7 +64,8 @@ mod tests {
     fn requires_apparmor_enabled_and_profile_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let check = |profile: &str| check_in(dir.path(), profile);
-        let missing = "AppArmor profile \"web\" is asked for, but this node has no AppArmor";
+        let missing =
+            "AppArmor profile \"web\" was requested, but AppArmor is not enabled on this node";
         assert_eq!(check("web").unwrap_err(), missing);
         let parameters = dir.path().join("module/apparmor/parameters");
         fs::create_dir_all(&parameters).unwrap();

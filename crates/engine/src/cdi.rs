@@ -1,8 +1,8 @@
-//! Devices that vendors describe in files, such as GPUs: the Container Device Interface (CDI). A file says what else a container
-//! needs to use a device: files in `/dev`, libraries of the host, variables, programs that prepare the container.
+//! Container Device Interface (CDI) support for devices such as GPUs. A vendor's spec file lists the requirements of
+//! each device: device nodes, host libraries, environment variables and hooks.
 //!
-//! - [`edits`]: what is in a file, and what it changes of a container. Pure.
-//! - `yaml`: files in that format.
+//! - [`edits`]: the spec format and the resulting container edits.
+//! - `yaml`: a parser for YAML spec files.
 
 mod edits;
 mod yaml;
@@ -17,12 +17,12 @@ pub use edits::Edits;
 use crate::excerpt::excerpt;
 use edits::CdiSpec;
 
-/// The folders with the files. The second one, which a reboot empties, has the last word.
+/// Directories that contain CDI spec files. The second directory is cleared on reboot and takes precedence.
 pub const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// Largest file: a host with hundreds of GPUs has one of a few hundred kilobytes.
+/// Maximum size of a spec file in bytes. A host with hundreds of GPUs needs a few hundred kilobytes.
 const MAX_SPEC_SIZE: u64 = 4 << 20;
 
-/// Whether a text is the name of such a device: `vendor.com/class=name`.
+/// Returns whether `text` is a qualified CDI device name: `vendor.com/class=name`.
 pub fn is_qualified_name(text: &str) -> bool {
     let is_valid = |(kind, device): (&str, &str)| {
         let is_valid_part = |text: &str, extra_chars: &str| {
@@ -35,7 +35,7 @@ pub fn is_qualified_name(text: &str) -> bool {
     text.split_once('=').is_some_and(is_valid)
 }
 
-/// The first of these kinds (`vendor.com/class`) that this node has a device of. Blocks on the disk.
+/// Returns the first of `kinds` (`vendor.com/class`) for which this node has a device. Performs blocking I/O.
 pub fn first_available_kind<'k>(kinds: &[&'k str]) -> Option<&'k str> {
     let registry = Registry::load(&SPEC_DIRS.map(Path::new));
     let has_device = |kind: &&&str| registry.devices.keys().any(|name| has_kind(name, kind));
@@ -46,7 +46,7 @@ fn has_kind(name: &str, kind: &str) -> bool {
     name.strip_prefix(kind).is_some_and(|rest| rest.starts_with('='))
 }
 
-/// What a container needs to use these devices, as the files say it now. Blocks on the disk.
+/// Returns the container edits for the named devices, based on the current spec files. Performs blocking I/O.
 pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
     if names.is_empty() {
         return Ok(Edits::default());
@@ -54,13 +54,13 @@ pub(crate) fn resolve(names: &[String]) -> Result<Edits, String> {
     Registry::load(&SPEC_DIRS.map(Path::new)).resolve(names)
 }
 
-/// All devices that are described on a node.
+/// All CDI devices defined on a node.
 #[derive(Default)]
 struct Registry {
     files: Vec<CdiSpec>,
-    /// By their names, the numbers of their files and of their places there. `None` if two files of one folder have it.
+    /// Maps device names to their file index and device index. `None` if two files in the same directory define the name.
     devices: BTreeMap<String, Option<(usize, usize)>>,
-    /// Files that cannot be used, with the reasons.
+    /// Error messages for invalid spec files.
     errors: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ impl Registry {
         registry
     }
 
-    /// `here` are the names of devices in the same folder.
+    /// Adds a spec. `dir_names` contains the device names already defined in the same directory.
     fn add(&mut self, file: CdiSpec, dir_names: &mut BTreeSet<String>) {
         for (index, name) in file.names().enumerate() {
             let location = dir_names.insert(name.clone()).then_some((self.files.len(), index));
@@ -100,9 +100,9 @@ impl Registry {
         if !missing.is_empty() {
             let mut message = format!("unresolvable CDI devices {}", missing.join(", "));
             if missing.iter().any(|name| self.devices.contains_key(name)) {
-                message += " (several files describe them)";
+                message += " (defined in multiple spec files)";
             }
-            // The device may be in a file that cannot be read.
+            // The device may be defined in a file that failed to load.
             self.errors.iter().for_each(|reason| message += &format!("; {reason}"));
             return Err(message);
         }
@@ -123,7 +123,7 @@ fn read_spec(path: &Path, format: &str) -> Result<CdiSpec, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
     file.take(MAX_SPEC_SIZE + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
     if text.len() as u64 > MAX_SPEC_SIZE {
-        return Err(format!("larger than {MAX_SPEC_SIZE} bytes"));
+        return Err(format!("file exceeds the maximum size of {MAX_SPEC_SIZE} bytes"));
     }
     let content = match format {
         "json" => serde_json::from_str(&text).map_err(|error| error.to_string())?,
@@ -177,7 +177,7 @@ devices:
         fs::write(second.path().join("d.json"), "{").unwrap();
         let registry = Registry::load(&[first.path(), second.path()]);
         let error = edits(&registry).unwrap_err();
-        assert!(error.contains("several files") && error.contains("d.json: EOF"), "{error}");
+        assert!(error.contains("multiple spec files") && error.contains("d.json: EOF"), "{error}");
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! The cgroups of containers, in version 1 and version 2. libcgroups applies the limits.
+//! Container cgroups for cgroup v1 and v2. Limits are applied by libcgroups.
 //!
-//! - [`subtree`]: enables controllers for the containers' groups (version 2).
-//! - [`device`]: restricts the use of devices.
-//! - [`limits`]: what a container may use of everything else.
-//! - [`running`]: changes the limits of a running container, and suspends it.
-//! - [`usage`]: measures what a container uses.
+//! - [`subtree`]: enables controllers for container cgroups (v2).
+//! - [`device`]: device access control.
+//! - [`limits`]: resource limits.
+//! - [`running`]: updates the limits of a running container and freezes it.
+//! - [`usage`]: resource usage statistics.
 
 pub mod device;
 pub mod limits;
@@ -21,14 +21,14 @@ use subtree::SubtreeError;
 
 use crate::profile::device::Rule;
 
-/// How long the removal of a group waits for the end of its last process.
+/// Maximum time to wait for the last process to exit when removing a cgroup.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two attempts to remove a group.
+/// Delay between attempts to remove a cgroup.
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// The folder with all hierarchies.
+/// Mount root of all cgroup hierarchies.
 pub const ROOT: &str = "/sys/fs/cgroup";
-/// The controllers of version 1 for which libcgroups creates groups.
+/// Controllers for which libcgroups creates cgroups on cgroup v1.
 const V1_CONTROLLERS: &[&str] = &[
     "blkio",
     "cpu",
@@ -43,17 +43,17 @@ const V1_CONTROLLERS: &[&str] = &[
     "perf_event",
     "pids",
 ];
-/// The file that lists a group's processes. Writing a process's id moves it into the group.
+/// File that lists a cgroup's processes. Writing a PID moves that process into the cgroup.
 const PROCS: &str = "cgroup.procs";
-/// The same for single threads, in version 1.
+/// Equivalent of [`PROCS`] for individual threads on cgroup v1.
 const TASKS: &str = "tasks";
 
-/// Whether the host uses version 2 alone. A hybrid host counts as version 1.
+/// Returns whether the host uses only cgroup v2. Hybrid hosts are treated as v1.
 pub fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// Prepares the groups above a container's group (see [`subtree`]). Version 1 needs no preparation.
+/// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1.
 pub fn prepare(cgroup: &str) -> Result<(), SubtreeError> {
     let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| is_unified()) else { return Ok(()) };
     subtree::prepare(Path::new(ROOT), &process_cgroup("self").unwrap_or_default(), parent)
@@ -64,12 +64,12 @@ pub fn file_helper(cgroup: &str) -> String {
     format!("{cgroup}-files")
 }
 
-/// Whether the host can restrict devices. Version 2 always can.
+/// Returns whether the host supports device restrictions. Always true on cgroup v2.
 pub fn supports_device_limits() -> bool {
     is_unified() || Path::new(ROOT).join("devices").is_dir()
 }
 
-/// Whether the host can limit swap.
+/// Returns whether the host supports swap limits.
 pub fn supports_swap_limit(cgroup: &str) -> bool {
     if is_unified() {
         return has_control_file(cgroup, "memory.swap.max");
@@ -78,12 +78,12 @@ pub fn supports_swap_limit(cgroup: &str) -> bool {
     !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
 }
 
-/// Whether the host can say for each container how readily its memory is swapped out. Version 2 has nothing like it.
+/// Returns whether the host supports per-container swappiness, which cgroup v2 does not provide.
 pub fn supports_swappiness() -> bool {
     !is_unified()
 }
 
-/// Whether the host can prefer some containers to others at its disks.
+/// Returns whether the host supports block I/O weights.
 pub fn supports_io_weight() -> bool {
     if is_unified() {
         let controllers = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
@@ -94,34 +94,34 @@ pub fn supports_io_weight() -> bool {
     ["blkio.weight", "blkio.bfq.weight"].iter().any(|file| blkio.join(file).exists())
 }
 
-/// Whether the host can limit the number of processes.
+/// Returns whether the host supports limiting the number of processes.
 pub fn supports_pids_limit(cgroup: &str) -> bool {
     !is_unified() || has_control_file(cgroup, "pids.max")
 }
 
-/// Whether this group, which need not exist yet, has or would have the file.
+/// Returns whether the cgroup has the control file, or will have it once created.
 fn has_control_file(cgroup: &str, file: &str) -> bool {
     let group = Path::new(ROOT).join(cgroup.trim_start_matches('/'));
     let controller = file.split('.').next().unwrap_or_default();
     let Some(parent) = group.parent() else { return false };
     let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
-    // The root of the hierarchy has no such files itself.
+    // The root cgroup does not have these control files.
     let is_supported = parent.join(file).exists() || parent == Path::new(ROOT);
     is_supported && enabled.split_whitespace().any(|name| name == controller)
 }
 
-/// The version 2 group of a process, which is a pid or `self`.
+/// Returns the cgroup v2 path of `process`, which is a PID or `self`.
 fn process_cgroup(process: &str) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
     text.lines().find_map(|line| line.strip_prefix("0::")).map(str::to_owned)
 }
 
-/// The container's folders in all mounted hierarchies.
+/// Returns the container's cgroup directories in all mounted hierarchies.
 pub fn directories(cgroup: &str) -> Vec<PathBuf> {
     directories_in(&mounts(), cgroup)
 }
 
-/// The same, in the hierarchies at `mounts`.
+/// Like [`directories`], for the hierarchies at `mounts`.
 fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
     let relative = cgroup.trim_start_matches('/');
     if relative.is_empty() {
@@ -130,7 +130,7 @@ fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
     mounts.iter().map(|mount| mount.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
-/// Mount points of all hierarchies under `/sys/fs/cgroup`.
+/// Returns the mount points of all hierarchies under `/sys/fs/cgroup`.
 fn mounts() -> Vec<PathBuf> {
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let mut points: Vec<PathBuf> = table.lines().filter_map(cgroup_mount).collect();
@@ -139,7 +139,7 @@ fn mounts() -> Vec<PathBuf> {
     points
 }
 
-/// The mount point of a `mountinfo` line that is a cgroup hierarchy.
+/// Returns the mount point if the `mountinfo` line describes a cgroup hierarchy.
 fn cgroup_mount(line: &str) -> Option<PathBuf> {
     let (left, right) = line.split_once(" - ")?;
     let kind = right.split(' ').next()?;
@@ -148,8 +148,8 @@ fn cgroup_mount(line: &str) -> Option<PathBuf> {
     is_cgroup.then(|| PathBuf::from(point))
 }
 
-/// Creates the container's groups before libcgroups does. They then belong to the host's root, so that a container with its own
-/// user namespace cannot change its limits.
+/// Creates the container's cgroups before libcgroups does, so that they are owned by the host's root user and a
+/// container in a user namespace cannot change its limits.
 pub fn create(cgroup: &str) -> io::Result<()> {
     let is_joined = |mount: &PathBuf| {
         let name = mount.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
@@ -162,21 +162,21 @@ pub fn create(cgroup: &str) -> io::Result<()> {
         .try_for_each(|mount| fs::create_dir_all(mount.join(relative)))
 }
 
-/// Has the kernel prepare for a process that changes its group. It waits some 10 ms for all processors first, but not again for
-/// changes that come shortly afterwards. Takes as long itself, and is for a process that has nothing else to do.
+/// Warms up the kernel's cgroup migration path. The first migration waits about 10 ms for all CPUs, but migrations
+/// shortly afterwards do not. This call incurs that delay, so it should run in an otherwise idle process.
 pub fn prepare_migration() {
     let Some(current) = process_cgroup("self") else { return };
     let root = Path::new(ROOT).join(if is_unified() { "" } else { "unified" });
-    // Without it, the change takes longer.
+    // Best effort: a failure only slows down the later migration.
     let _ = fs::write(root.join(current.trim_start_matches('/')).join(PROCS), "0");
 }
 
-/// Moves the calling process, which must have one thread, into the container's groups. On version 2, a container may have created
-/// groups below its own, which then cannot hold processes itself. The calling process then joins the group of the container's
-/// first process `init`.
+/// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a container
+/// cgroup with child cgroups cannot contain processes. In that case, the caller joins the cgroup of the container's main
+/// process, `init`.
 pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
     for directory in directories(cgroup) {
-        // The kernel moves a thread that names itself at once. For a process it waits some 10 ms.
+        // Moving the calling thread is immediate, whereas moving a process takes about 10 ms.
         let thread = directory.join(TASKS);
         let file = if thread.exists() { thread } else { directory.join(PROCS) };
         match fs::write(file, "0") {
@@ -190,7 +190,7 @@ pub fn join(cgroup: &str, init: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Restricts the container to these devices. On version 1 this replaces libcgroups' rules, which permit more.
+/// Restricts the container to the `allowed` devices. On cgroup v1, this replaces the more permissive libcgroups rules.
 pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     let relative = cgroup.trim_start_matches('/');
     if is_unified() {
@@ -202,7 +202,7 @@ pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     }
 }
 
-/// The number of the container's processes that the kernel killed because memory ran out.
+/// Returns the number of container processes killed by the OOM killer.
 pub fn oom_kills(cgroup: &str) -> u64 {
     directories(cgroup)
         .iter()
@@ -217,23 +217,23 @@ fn oom_kill_count(text: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok())
 }
 
-/// Kills every process of the container.
+/// Kills all processes in the container's cgroups.
 pub fn kill(cgroup: &str) {
     for directory in directories(cgroup) {
         kill_tree(&directory);
     }
 }
 
-/// Kills the processes of a group and of the groups below it.
+/// Kills the processes in a cgroup and its descendants.
 fn kill_tree(directory: &Path) {
-    // Since Linux 5.14, version 2 kills all processes at once, so that none can escape by forking.
+    // `cgroup.kill` (cgroup v2, Linux 5.14) kills all processes atomically, so none can escape by forking.
     let kill_file = directory.join("cgroup.kill");
     if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;
     }
     let procs = fs::read_to_string(directory.join(PROCS)).unwrap_or_default();
     for pid in procs.lines().filter_map(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0) {
-        // SAFETY: kill takes plain numbers; a process that is gone already is no error here.
+        // SAFETY: `kill` takes no pointers. Failure for an already exited process is harmless.
         unsafe { libc::kill(pid, libc::SIGKILL) };
     }
     for child in children(directory) {
@@ -241,7 +241,7 @@ fn kill_tree(directory: &Path) {
     }
 }
 
-/// Removes the container's groups after killing the remaining processes. Blocks for up to two seconds.
+/// Removes the container's cgroups, killing any remaining processes. Blocks for up to two seconds.
 pub fn remove(cgroup: &str) -> io::Result<()> {
     let deadline = Instant::now() + REMOVAL_TIMEOUT;
     loop {
@@ -262,7 +262,7 @@ pub fn remove(cgroup: &str) -> io::Result<()> {
     }
 }
 
-/// Removes a group and the groups below it.
+/// Removes a cgroup and its descendants.
 fn remove_tree(directory: &Path) -> io::Result<()> {
     match fs::remove_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -278,7 +278,7 @@ fn remove_tree(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The groups directly below this one.
+/// Returns the direct child cgroups.
 fn children(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let groups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

@@ -1,5 +1,5 @@
-//! Finds what a container has changed of its image's files. The kernel keeps that in the writable folder of the container's
-//! overlay: a file that was removed is a character device with number 0 there.
+//! Computes a container's filesystem changes relative to its image. The changes are read from the overlayfs upper
+//! directory, in which a deleted file is a character device with device number 0 (a whiteout).
 
 pub mod entries;
 pub mod layer;
@@ -14,28 +14,28 @@ use pathrs::Root;
 use crate::plan::Plan;
 use upper::UpperDir;
 
-/// What has happened to a file or folder.
+/// Kind of change to a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// Its content, its attributes, or something in the folder.
+    /// The content, the attributes or a directory entry changed.
     Modified = 0,
     Added = 1,
     Removed = 2,
 }
 
-/// A file or folder that is not as in the image.
+/// A file or directory that differs from the image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// From the container's root.
+    /// Absolute path inside the container.
     pub path: PathBuf,
     pub kind: ChangeKind,
 }
 
-/// What the engine makes itself in a container, so that something can be mounted there.
+/// Paths that the engine creates in a container as mount points.
 const ENGINE_PATHS: &[&str] =
     &["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/mtab"];
 
-/// Lists the changes by path. Blocks on the disk.
+/// Returns the changes sorted by path. Performs blocking I/O.
 pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
     let Some(upper) = UpperDir::open(plan)? else { return Ok(Vec::new()) };
     let layers: Vec<Root> =
@@ -73,7 +73,7 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
     Ok(filtered)
 }
 
-/// Whether the engine has made it, as a place for a mount.
+/// Returns whether the engine created `path` as a mount point.
 fn is_mount_point(plan: &Plan, path: &Path) -> bool {
     ENGINE_PATHS.iter().any(|reserved| path == Path::new(reserved))
         || plan.mounts.iter().any(|mount| mount.target() == path)

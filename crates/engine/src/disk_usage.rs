@@ -1,4 +1,4 @@
-//! Measures the disk space that a folder uses.
+//! Disk usage of directories.
 
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
@@ -7,20 +7,19 @@ use std::path::Path;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The kernel counts a file's blocks in units of this number of bytes.
+/// Unit of `st_blocks` in bytes.
 const BLOCK_SIZE: u64 = 512;
-/// Folders are measured one after the other: it is work for the disk that anybody may ask for, at any rate.
+/// Limits scans to one at a time, because they are I/O intensive and any client can request them at any rate.
 static SCAN_PERMITS: Semaphore = Semaphore::const_new(1);
 
-/// Waits for the turn to measure a folder, which lasts as long as the result is kept.
+/// Acquires the permit to scan a directory.
 pub async fn scan_permit() -> Option<SemaphorePermit<'static>> {
-    // It is never closed.
+    // The semaphore is never closed.
     SCAN_PERMITS.acquire().await.ok()
 }
 
-/// The disk space of all files below `folder` on the same file system, in bytes. Folders themselves do not count, as with Docker,
-/// nor do files that are removed meanwhile.
-/// Blocks on the disk.
+/// Returns the disk space in bytes used by all files under `dir` on the same filesystem. As in Docker, directories
+/// themselves are not counted. Concurrently removed files are skipped. Performs blocking I/O.
 pub fn size_of(dir: &Path) -> io::Result<u64> {
     let device = std::fs::symlink_metadata(dir)?.dev();
     let (mut total, mut inodes) = (0, HashSet::new());
@@ -33,7 +32,7 @@ pub fn size_of(dir: &Path) -> io::Result<u64> {
         for entry in entries {
             let entry = entry?;
             let Ok(meta) = entry.metadata() else { continue };
-            // A file with several names counts once.
+            // Count hard-linked files once.
             if meta.dev() != device
                 || meta.nlink() > 1 && !meta.is_dir() && !inodes.insert(meta.ino())
             {

@@ -1,7 +1,7 @@
-//! The engine, which manages the containers of a node.
+//! The engine, which manages the containers on a node.
 //!
-//! Each container has a record on the disk, and each live container has a shim. So the engine can be closed and opened again at
-//! any time without an effect on running containers.
+//! Each container has an on-disk record, and each live container has a shim. The engine can therefore be closed and
+//! reopened at any time without affecting running containers.
 
 mod attach;
 mod client;
@@ -52,22 +52,22 @@ use crate::state::Record;
 use crate::volume::VolumeStore;
 use crate::{ContainerState, EngineError, ExitStatus, HealthLog, HealthState, Phase};
 
-/// The folders and settings of an engine.
+/// Engine directories and settings.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// The folder for images, volumes, records and logs. It must survive a reboot.
+    /// Directory for images, volumes, records and logs. Must persist across reboots.
     pub root: PathBuf,
-    /// The folder for sockets and mount points. A reboot may empty it.
+    /// Directory for sockets and mount points. May be cleared on reboot.
     pub run_dir: PathBuf,
-    /// The path of the program `swarmd-shim`.
+    /// Path to the `swarmd-shim` binary.
     pub shim: PathBuf,
-    /// The parent of the containers' cgroups. Each group has the container's id as its name.
+    /// Parent of the container cgroups, which are named after the container IDs.
     pub cgroup_parent: String,
-    /// How to connect to registries.
+    /// Registry connection settings.
     pub registries: RegistryAccess,
 }
 
-/// The engine. Clones share everything.
+/// Handle to the container engine. Clones share state.
 #[derive(Clone)]
 pub struct Engine {
     inner: Arc<Inner>,
@@ -79,9 +79,9 @@ struct Inner {
     volumes: VolumeStore,
     containers: Mutex<ContainerTable>,
     events: broadcast::Sender<ContainerEvent>,
-    /// The copy of the shim's program, which is made for the first container.
+    /// Copy of the shim binary, created when the first container needs it.
     shim: Mutex<Option<Arc<ShimBinary>>>,
-    /// Ends the tasks that watch containers, but not the containers.
+    /// Stops the container monitoring tasks. Containers keep running.
     closed: CancellationToken,
 }
 
@@ -94,29 +94,29 @@ impl Drop for Inner {
 #[derive(Default)]
 struct ContainerTable {
     by_id: HashMap<String, Arc<Entry>>,
-    /// The ids of containers by their names, including those that are being created.
+    /// Container IDs by name, including containers that are being created.
     names: HashMap<String, String>,
 }
 
-/// One container in memory.
+/// In-memory state of a container.
 struct Entry {
     id: String,
     record: RwLock<Arc<Record>>,
     phase: watch::Sender<Phase>,
-    /// The last end of the container, told at each end.
+    /// Most recent exit status, updated on every exit.
     last_exit: watch::Sender<Option<ExitStatus>>,
-    /// Becomes true when the container is removed.
+    /// Set to `true` when the container is removed.
     removed: watch::Sender<bool>,
-    /// Held while the container is set up and started, or changed.
+    /// Serializes setup, start and update operations.
     op_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Whether the container has ended and its log is complete.
+    /// Whether the container has exited and its log is complete.
     exited: watch::Sender<bool>,
     health: watch::Sender<HealthState>,
-    /// Why the last health check failed; empty if it did not.
+    /// Failure reason of the last health check, or empty if it passed.
     health_failure: Mutex<String>,
     health_log: Mutex<Arc<HealthLog>>,
     live: Mutex<LiveState>,
-    /// Told when the shim hangs and must be killed.
+    /// Notified when the shim is unresponsive and must be killed.
     shim_hung: Notify,
 }
 
@@ -125,7 +125,7 @@ struct LiveState {
     pid: Option<i32>,
     started_at: Option<u64>,
     is_paused: bool,
-    /// Those who wait for the container's next start, to see all that it writes.
+    /// Clients that attached before the next start in order to receive all output.
     attach_waiters: Vec<oneshot::Sender<ShimCall>>,
 }
 
@@ -156,7 +156,7 @@ impl Entry {
         self.live.lock()
     }
 
-    /// Whether a shim has set the container up, and its first process exists.
+    /// Returns whether a shim has set up the container and its main process exists.
     fn is_set_up(&self) -> bool {
         self.live().pid.is_some()
     }
@@ -193,18 +193,18 @@ impl Entry {
 }
 
 impl Engine {
-    /// Opens the engine and takes over existing containers. Running ones keep running, and none is restarted.
+    /// Opens the engine and restores existing containers. Running containers keep running, and no container is restarted.
     pub async fn open(config: EngineConfig) -> Result<Self, EngineError> {
         for dir in [config.root.join("containers"), config.run_dir.clone()] {
             tokio::fs::create_dir_all(&dir)
                 .await
-                .map_err(EngineError::io(format!("make {}", dir.display())))?;
+                .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
         let group = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
-        // This comes early because it may move this process to another cgroup. After an error, the engine works but refuses
-        // new containers with the same reason.
+        // Do this early because it may move the daemon to another cgroup. On failure, the engine still opens but rejects
+        // new containers with the same error.
         if let Err(error) = blocking(move || Ok(crate::cgroup::prepare(&group)?)).await {
-            tracing::warn!(%error, "could not prepare cgroups: containers cannot run");
+            tracing::warn!(%error, "failed to prepare cgroups; containers cannot be started");
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
@@ -225,17 +225,17 @@ impl Engine {
         Ok(engine)
     }
 
-    /// The node's images.
+    /// Returns the image store.
     pub fn images(&self) -> &ImageStore {
         &self.inner.images
     }
 
-    /// The node's volumes.
+    /// Returns the volume store.
     pub fn volumes(&self) -> &VolumeStore {
         &self.inner.volumes
     }
 
-    /// All containers, oldest first.
+    /// Returns all containers, oldest first.
     pub fn list(&self) -> Vec<ContainerState> {
         let mut states: Vec<ContainerState> =
             self.table().by_id.values().map(|entry| entry.state()).collect();
@@ -243,17 +243,18 @@ impl Engine {
         states
     }
 
-    /// Finds a container by its id, its name, or the unique beginning of its id.
+    /// Finds a container by ID, name or unique ID prefix.
     pub fn inspect(&self, id: &str) -> Result<ContainerState, EngineError> {
         Ok(self.entry(id)?.state())
     }
 
-    /// The present and future results of a container's health checks.
+    /// Subscribes to a container's health state.
     pub fn health(&self, id: &str) -> Result<watch::Receiver<HealthState>, EngineError> {
         Ok(self.entry(id)?.health.subscribe())
     }
 
-    /// Reads a container's output. If it is followed, the lines end with the container. Must be called on the runtime.
+    /// Reads a container's logs. In follow mode, the stream closes when the container exits. Must be called from a Tokio
+    /// runtime.
     pub fn logs(&self, id: &str, options: LogOptions) -> Result<reader::Lines, EngineError> {
         let entry = self.entry(id)?;
         let dir = self.dir(&entry.id).join(file::LOG);
@@ -277,7 +278,7 @@ impl Engine {
         self.inner.containers.lock()
     }
 
-    /// The program for new shims. The first call blocks on the disk.
+    /// Returns the binary for new shims. The first call performs blocking I/O.
     fn shim(&self) -> Result<Arc<ShimBinary>, EngineError> {
         let mut copy = self.inner.shim.lock();
         if let Some(binary) = &*copy {
@@ -289,22 +290,22 @@ impl Engine {
         Ok(copy.insert(Arc::new(binary)).clone())
     }
 
-    /// The folder of a container, which survives a reboot.
+    /// Returns the container's persistent directory.
     fn dir(&self, id: &str) -> PathBuf {
         self.inner.config.root.join("containers").join(id)
     }
 
-    /// The runtime folder of a container. Its path is short, because that of a socket is limited.
+    /// Returns the container's runtime directory. The name is shortened because socket paths have a length limit.
     fn run_dir(&self, id: &str) -> PathBuf {
         self.inner.config.run_dir.join(&id[..id.len().min(16)])
     }
 }
 
-/// Runs disk work off the runtime.
+/// Runs blocking I/O on the blocking thread pool.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
 ) -> Result<T, EngineError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|e| Err(EngineError::io("engine work")(std::io::Error::other(e))))
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| {
+        Err(EngineError::io("run blocking engine task")(std::io::Error::other(e)))
+    })
 }

@@ -1,17 +1,17 @@
-//! The engine's errors, in variants by what the caller can do about them.
+//! Engine errors, grouped by how the caller can handle them.
 
 use std::path::PathBuf;
 
-/// Why an operation of the engine failed. The status of a task shows the message to users.
+/// Error from an engine operation. The message is shown to users in the task status.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The image is not in the store; pull it first.
     #[error("image not found: {0}")]
     ImageNotFound(String),
-    /// No container has this id or name.
+    /// No container has this ID or name.
     #[error("no such container: {0}")]
     NotFound(String),
-    /// The name is in use by the container with this id.
+    /// The name is already used by the container with this ID.
     #[error("container name {name} is already in use by container {id}")]
     AlreadyExists { name: String, id: String },
     /// A bind mount's source is missing on this node.
@@ -20,19 +20,19 @@ pub enum EngineError {
     /// The container's command cannot run. `code` is 127 (not found) or 126 (not executable).
     #[error("container {container}: {message}")]
     NotExecutable { container: String, message: String, code: i32 },
-    /// The host cannot give the container its own user namespace.
-    #[error("container {container} cannot have users of its own: {message}")]
+    /// The host cannot create a user namespace for the container.
+    #[error("failed to create user namespace for container {container}: {message}")]
     UserNamespace { container: String, message: String },
-    /// The specification is invalid or asks for something that this engine does not support.
+    /// The spec is invalid or requests an unsupported feature.
     #[error("invalid container {container}: {message}")]
     InvalidSpec { container: String, message: String },
-    /// The operation does not fit the container's state.
+    /// The operation is not valid in the container's current state.
     #[error("container {container} is {state}, cannot {operation}")]
     InvalidState { container: String, state: &'static str, operation: &'static str },
-    /// The container's shim is older than commands with streams of their own, or with privileges.
+    /// The container's shim predates support for exec sessions or privileged exec.
     #[error(
-        "container {container} was started by an earlier version of swarmd, which cannot run \
-         such commands: restart it"
+        "container {container} was started by an earlier version of swarmd that does not \
+         support this exec request: restart the container"
     )]
     OutdatedShim { container: String },
     /// No volume has this name.
@@ -44,13 +44,13 @@ pub enum EngineError {
     /// The volume's name, driver or options are invalid.
     #[error("invalid volume {name}: {reason}")]
     InvalidVolume { name: String, reason: String },
-    /// The file system that the volume's options name cannot be mounted.
+    /// The filesystem specified by the volume options could not be mounted.
     #[error("cannot mount volume {volume}: {reason}")]
     VolumeMount { volume: String, reason: String },
-    /// Containers cannot have cgroups below the configured parent.
+    /// Container cgroups cannot be created under the configured parent.
     #[error(transparent)]
     Cgroup(#[from] crate::cgroup::subtree::SubtreeError),
-    /// The shim could not set the container up or does not answer.
+    /// The shim failed to set up the container or is not responding.
     #[error("container {container}: {message}")]
     Shim { container: String, message: String },
     /// The image store failed.
@@ -59,24 +59,24 @@ pub enum EngineError {
     /// The node's disk is full.
     #[error(transparent)]
     InsufficientSpace(#[from] swarm_disk::InsufficientSpace),
-    /// A file or socket of the engine failed.
-    #[error("{context}: {}", swarm_disk::ErrorDisplay(source))]
+    /// A file or socket operation failed.
+    #[error("failed to {context}: {}", swarm_disk::ErrorDisplay(source))]
     Io { context: String, source: std::io::Error },
 }
 
 impl EngineError {
-    /// Adds to an I/O error what was being done.
+    /// Returns a function that wraps an I/O error with `context`, a verb phrase that describes the operation.
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let context = context.into();
         move |source| Self::Io { context, source }
     }
 
-    /// The message for those who know which container it is about.
+    /// Returns the message without the container name, for callers that already identify the container.
     pub fn short_message(&self) -> String {
         match self {
             Self::NotExecutable { message, .. } | Self::Shim { message, .. } => message.clone(),
             Self::UserNamespace { message, .. } => {
-                format!("the container cannot have users of its own: {message}")
+                format!("failed to create user namespace: {message}")
             }
             Self::InvalidSpec { message, .. } => format!("invalid container: {message}"),
             Self::InvalidState { state, operation, .. } => {
@@ -86,7 +86,7 @@ impl EngineError {
         }
     }
 
-    /// The exit code Docker gives a container that failed this way, if it has one.
+    /// Returns the exit code that Docker reports for this failure, if any.
     pub fn exit_code(&self) -> Option<i32> {
         match self {
             Self::NotExecutable { code, .. } => Some(*code),

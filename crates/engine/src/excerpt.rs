@@ -1,17 +1,17 @@
-//! Shortens untrusted text for messages, such as names in archives and answers of registries.
+//! Truncates untrusted text for use in messages, such as archive entry names and registry responses.
 //!
-//! Messages go to managers, logs and terminals. Therefore they contain only the beginning of such a text, without control
-//! characters.
+//! Messages are sent to managers, logs and terminals, so they include only a prefix of the text, with control characters
+//! escaped.
 
-/// Most bytes of the text that are kept.
+/// Maximum length of an excerpt in bytes, before escaping.
 const MAX_LEN: usize = 100;
 
-/// The beginning of `text` on one line. `…` marks an omitted rest.
+/// Returns a single-line prefix of `text`. A trailing `…` indicates truncation.
 pub(crate) fn excerpt(text: impl AsRef<[u8]>) -> String {
     let text = text.as_ref();
     let prefix = String::from_utf8_lossy(&text[..text.len().min(MAX_LEN)]);
     let is_truncated = text.len() > MAX_LEN;
-    // The cut may have split the last character, which is then left out.
+    // Drop the last character if truncation split it.
     let trimmed =
         if is_truncated { prefix.trim_end_matches(char::REPLACEMENT_CHARACTER) } else { &prefix };
     let mut excerpt = String::with_capacity(trimmed.len());

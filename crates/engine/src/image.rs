@@ -1,9 +1,9 @@
-//! The images of a node: content by digest, names, and unpacked layers.
+//! The node's image store: content-addressed blobs, tags and unpacked layers.
 //!
-//! Images come from archives ([`ImageStore::load`]), root file systems ([`ImageStore::import`]), registries
+//! Images come from archives ([`ImageStore::load`]), root filesystems ([`ImageStore::import`]), registries
 //! ([`ImageStore::pull`]), containers ([`ImageStore::derive`]), builds ([`ImageStore::assemble`]) and other nodes
-//! ([`ImageStore::put_blob`], then [`ImageStore::commit`]). In each case, the store gets an OCI manifest, a configuration and
-//! layers, which have the same digests on every node.
+//! ([`ImageStore::put_blob`], then [`ImageStore::commit`]). Every image is stored as an OCI manifest, a configuration
+//! and layers, with the same digests on every node.
 
 mod archive;
 mod blobs;
@@ -85,12 +85,13 @@ pub use self::restriction::Restriction;
 pub use self::temp_dir::{TempDir, is_archive};
 pub use self::tree::{Node, Tree, Walk};
 
-/// How long unused blobs are kept, so that an interrupted pull can continue.
+/// Retention period for unreferenced blobs, so that an interrupted pull can resume.
 const ORPHAN_AGE: Duration = Duration::from_secs(24 * 3600);
-/// Layers of an image that are unpacked at the same time. Each keeps a processor busy; more would only wait for the disk.
+/// Maximum number of layers of an image that are unpacked concurrently. Each uses one CPU, and more would be limited by
+/// disk I/O.
 const MAX_CONCURRENT_UNPACKS: usize = 4;
 
-/// The image store. Clones share it.
+/// The image store. Clones share state.
 #[derive(Clone, Debug)]
 pub struct ImageStore {
     inner: Arc<Inner>,
@@ -103,30 +104,30 @@ struct Inner {
     layers: Layers,
     catalog: Catalog,
     steps: BuildCache,
-    /// Layers of builds that go on, by the number of the build.
+    /// Layers leased by running builds, keyed by build number.
     leases: Mutex<BTreeMap<u64, Vec<Layer>>>,
-    /// Held while the catalog is changed, and while content is removed that the catalog does not need.
+    /// Held while the catalog is modified and while unreferenced content is removed.
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
     downloads: KeyedLocks,
     registries: RegistryAccess,
 }
 
-/// The entry of an image in a list.
+/// Summary of an image for listings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageSummary {
     pub id: String,
     pub digest: String,
     pub repo_tags: Vec<String>,
     pub repo_digests: Vec<String>,
-    /// The time in RFC 3339, if the configuration has one.
+    /// Creation time in RFC 3339 format, if the configuration specifies it.
     pub created: Option<String>,
-    /// Bytes of all blobs as they are stored.
+    /// Total stored size of all blobs in bytes.
     pub size: u64,
     pub labels: BTreeMap<String, String>,
 }
 
 impl ImageStore {
-    /// Opens or creates the store in `root`, and removes what a crash has left. Only one process may open a store at a time.
+    /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open a store at a time.
     pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
         blocking(move || {
             blobs::create_private_dir(&root)?;
@@ -149,7 +150,7 @@ impl ImageStore {
         .await
     }
 
-    /// All images, by name.
+    /// Lists all images, sorted by tag.
     pub async fn list(&self) -> Result<Vec<ImageSummary>> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
@@ -158,7 +159,7 @@ impl ImageStore {
                 let image = match inner.image(record) {
                     Ok(image) => image,
                     Err(error) => {
-                        tracing::warn!(image = record.digest, %error, "could not read an image");
+                        tracing::warn!(image = record.digest, %error, "failed to read image");
                         continue;
                     }
                 };
@@ -178,11 +179,11 @@ impl ImageStore {
         .await
     }
 
-    /// How many images there are, and the bytes of all their layers, each of which counts once.
+    /// Returns the number of images and the total size of their unique layers in bytes.
     pub async fn total_size(&self) -> Result<(usize, u64)> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
-            // One that cannot be read is named in the list.
+            // Skip unreadable images, which `list` reports.
             let images = records.images.iter().filter_map(|record| inner.image(record).ok());
             let layers: BTreeMap<String, u64> =
                 images.flat_map(|image| image.layers).map(|l| (l.digest, l.size)).collect();
@@ -191,18 +192,17 @@ impl ImageStore {
         .await
     }
 
-    /// Finds an image by name (`web`, `web:1`), by `name[:tag]@digest`, by digest or id, or by the
-    /// beginning of an id.
+    /// Finds an image by name (`web`, `web:1`), `name[:tag]@digest`, digest, ID or ID prefix.
     pub async fn get(&self, name: &str) -> Result<Image> {
         let name = name.to_owned();
         self.with_inner(move |inner| inner.image(inner.catalog.records().find(&name)?)).await
     }
 
-    /// Gives an image another name, which is taken from the image that had it.
+    /// Adds the tag `new` to an image, removing it from any image that currently has it.
     pub async fn tag(&self, name: &str, new: &str) -> Result<()> {
         let reference = Reference::parse(new)?;
         if reference.digest.is_some() {
-            let reason = "a new name cannot have a digest".to_owned();
+            let reason = "a tag cannot contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: new.to_owned(), reason });
         }
         let name = name.to_owned();
@@ -210,7 +210,7 @@ impl ImageStore {
             let before = inner.catalog.records();
             let mut records = before.as_ref().clone();
             let (list, new) = (records.index_digest(&name).cloned(), reference.familiar());
-            // The other names stay as they are.
+            // Existing tags are preserved.
             let record = Record { tags: [new.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
             records.lists.extend(list.map(|list| (new, list)));
@@ -221,13 +221,13 @@ impl ImageStore {
         .await
     }
 
-    /// The folders of the image's layers for overlayfs, with the top layer first. Missing ones are unpacked. An upper folder
-    /// should have the owner and mode of the first one.
+    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. An upper
+    /// directory should have the owner and mode of the first directory.
     pub async fn unpacked(&self, image: &Image) -> Result<Vec<PathBuf>> {
         self.unpacked_layers(&image.layers).await
     }
 
-    /// Does the same with the layers of an image that may not exist yet, lowest first.
+    /// Like [`Self::unpacked`], for layers (lowest first) that may not belong to an image yet.
     pub async fn unpacked_layers(&self, layers: &[Layer]) -> Result<Vec<PathBuf>> {
         if layers.is_empty() {
             return self.with_inner(|inner| Ok(vec![inner.layers.empty()?])).await;
@@ -237,11 +237,11 @@ impl ImageStore {
         stream::iter(unpacked).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
     }
 
-    /// The folder of one of these layers.
+    /// Returns the directory of `layer`, unpacking it if necessary.
     async fn unpacked_layer(&self, layer: &Layer, all: &[Layer]) -> Result<PathBuf> {
         let path = self.inner.layers.path(&layer.chain_id)?;
         if !tokio::fs::try_exists(&path).await.unwrap_or(false) {
-            // The closure holds the lock, so that it is not released when the caller is cancelled.
+            // The closure holds the lock so that it is not released if the caller is canceled.
             let lock = self.inner.layers.locks.lock(&layer.chain_id).await;
             let (layer, all) = (layer.clone(), all.to_owned());
             self.with_inner(move |inner| {
@@ -253,19 +253,19 @@ impl ImageStore {
         Ok(path)
     }
 
-    /// Whether this node has the content with this digest.
+    /// Returns whether the blob with this digest is stored on this node.
     pub async fn has_blob(&self, digest: &str) -> bool {
         let digest = digest.to_owned();
         self.with_inner(move |inner| Ok(inner.blobs.has(&digest))).await.unwrap_or(false)
     }
 
-    /// Opens the content with this digest for another node. Returns it with its length in bytes.
+    /// Opens a blob for transfer to another node. Returns the file and its size in bytes.
     pub async fn open_blob(&self, digest: &str) -> Result<(fs::File, u64)> {
         let digest = digest.to_owned();
         self.with_inner(move |inner| inner.blobs.open_blob(&digest)).await
     }
 
-    /// Stores content, unless its digest is not `expected`.
+    /// Stores a blob. Fails if its digest is not `expected`.
     pub async fn put_blob(
         &self,
         expected: &str,
@@ -276,17 +276,17 @@ impl ImageStore {
         self.with_inner(move |inner| inner.blobs.put(&expected, reader)).await
     }
 
-    /// The digests and lengths in bytes of the other blobs that an image needs. The manifest or index with this digest must be
-    /// here. For an index, the result is only the manifest for this machine until that is here too. Therefore a node that
-    /// fetches an image must ask again until nothing is missing.
+    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, only
+    /// the manifest for this platform is returned until that manifest is stored too, so the caller must repeat the call
+    /// until no blob is missing.
     pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let digest = digest.to_owned();
         self.with_inner(move |inner| inner.required_blobs(&digest)).await
     }
 
-    /// Names an image whose blobs were stored one by one. `digest` is that of its manifest or index. Fails if a blob is
-    /// missing, or if the name has another digest. With a restriction, the caller must have received every blob that is not in
-    /// [`Self::stack_blobs`].
+    /// Registers an image after its blobs were stored individually. `digest` identifies its manifest or index. Fails if
+    /// a blob is missing or if `name` pins a different digest. With a restriction, the caller must have received every
+    /// blob that is not in [`Self::stack_blobs`].
     pub async fn commit(
         &self,
         name: &str,
@@ -303,10 +303,10 @@ impl ImageStore {
         self.with_catalog_lock(move |inner| inner.record(&image.digest, &names)).await
     }
 
-    /// Unpacks an image whose content is here, and gives it its names only then. One that cannot be unpacked takes no name from
-    /// another, and is removed.
+    /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does not take over any
+    /// existing tag.
     async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
-        // Nothing else keeps its layers yet.
+        // Lease the layers because no record references them yet.
         let lease = self.lease();
         lease.add(&image.layers);
         let unpacked = self.unpacked(image).await;
@@ -324,7 +324,7 @@ impl ImageStore {
         .await
     }
 
-    /// Runs `f` on a thread that may block.
+    /// Runs `f` on the blocking thread pool.
     async fn with_inner<T: Send + 'static>(
         &self,
         f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
@@ -333,7 +333,7 @@ impl ImageStore {
         blocking(move || f(&inner)).await
     }
 
-    /// Does the same while no other call changes the catalog.
+    /// Like [`Self::with_inner`], while holding the catalog lock.
     async fn with_catalog_lock<T: Send + 'static>(
         &self,
         f: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
@@ -357,7 +357,7 @@ impl Inner {
         }
     }
 
-    /// The descriptor of the manifest with this digest, or of the manifest for this machine in the index with this digest.
+    /// Resolves a manifest or index digest to the descriptor of the manifest for this platform.
     fn resolve(&self, digest: &str) -> Result<Descriptor> {
         let bytes = self.blobs.read_json(digest)?;
         match Document::parse(&bytes)? {
@@ -408,7 +408,8 @@ impl Inner {
         Ok(image)
     }
 
-    /// The image with this manifest, which is to get these names. Fails if any of its content is missing, or not what it says.
+    /// Returns the image with this manifest. Fails if a blob is missing or its size differs from the manifest. `names`
+    /// is used in error messages.
     fn verify_complete(&self, digest: &str, names: &Names) -> Result<Image> {
         let missing = |digest: &str| ImageError::MissingBlob {
             image: names.display_name(),
@@ -422,14 +423,17 @@ impl Inner {
             return Err(missing(blob));
         }
         if let Some(blob) = self.blobs.find_size_mismatch(&manifest) {
-            let message = format!("its manifest says that {} has {} bytes", blob.digest, blob.size);
+            let message = format!(
+                "size of blob {} does not match the {} bytes declared in the manifest",
+                blob.digest, blob.size
+            );
             return Err(ImageError::Invalid(message));
         }
         let (digest, id) = (digest.to_owned(), manifest.config.digest);
         self.image(&Record { digest, id, ..Record::default() })
     }
 
-    /// Records an image. Fails if a blob is missing. The caller must hold `changes`.
+    /// Records an image. Fails if a blob is missing. The caller must hold `catalog_lock`.
     fn record(&self, digest: &str, names: &Names) -> Result<Image> {
         let id = self.verify_complete(digest, names)?.id;
         let before = self.catalog.records();
@@ -454,7 +458,7 @@ impl Inner {
     }
 }
 
-/// Runs `f` on a thread that may block.
+/// Runs `f` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     match tokio::task::spawn_blocking(f).await {
         Ok(result) => result,
@@ -465,7 +469,7 @@ async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + Send + 'sta
     }
 }
 
-/// Removes a folder with temporary files.
+/// Removes a directory of temporary files.
 fn clear_dir(dir: &Path) -> Result<()> {
-    crate::removal::remove(dir).context(|| format!("clear folder {}", dir.display()))
+    crate::removal::remove(dir).context(|| format!("clear directory {}", dir.display()))
 }

@@ -1,7 +1,7 @@
-//! The container engine of one node: containers, images, volumes, logs, exec and health.
+//! Node-local container engine: containers, images, volumes, logs, exec and health checks.
 //!
-//! The engine does not depend on the cluster's crates. The agent uses it within the daemon. Each container has a process
-//! `swarmd-shim` (a binary of this crate), which keeps the container running while the daemon restarts.
+//! The engine does not depend on the cluster crates and is used in-process by the agent. Each container has a
+//! `swarmd-shim` process (a binary of this crate) that keeps it running across daemon restarts.
 
 mod apparmor;
 pub mod cdi;

@@ -1,8 +1,9 @@
-//! The log of a container: a folder with numbered segment files, which consist of records.
+//! Container log storage: a directory of numbered segment files containing records.
 //!
-//! A record has a time (8 bytes, nanoseconds since 1970), stream and flags (1 byte), a length (4 bytes), data, and the length
-//! again, so that the end can be read backwards. All numbers are little endian. Only the shim writes the log ([`writer`]).
-//! Readers ([`reader`]) follow the numbers of the segments, so they miss no rotation.
+//! Each record consists of a timestamp (8 bytes, nanoseconds since the Unix epoch), stream and flags (1 byte), a length
+//! (4 bytes), the data, and a repeated length that allows reading backward. All integers are little-endian. Only the
+//! shim writes to the log ([`writer`]). Readers ([`reader`]) track segment numbers, so they handle rotation without
+//! gaps.
 
 pub mod reader;
 pub mod writer;
@@ -11,44 +12,44 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-/// Bytes before a record's data.
+/// Size of a record header in bytes.
 pub const HEADER_SIZE: usize = 13;
-/// Bytes after a record's data.
+/// Size of a record trailer in bytes.
 pub const TRAILER_SIZE: usize = 4;
-/// The longest data of one record. Longer lines are split and marked as partial.
+/// Maximum payload size of a record in bytes. Longer lines are split into partial records.
 pub const MAX_DATA: usize = 16 << 10;
-/// This flag means that the line continues in the next record of the stream.
+/// Flag indicating that the line continues in the stream's next record.
 const PARTIAL_FLAG: u8 = 0x80;
 
-/// The source of a line.
+/// Source stream of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogStream {
-    /// The engine, which reports dropped output.
+    /// Engine notices about dropped output.
     Engine = 0,
     Stdout = 1,
     Stderr = 2,
 }
 
-/// One line of a container's output.
+/// Line of container output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Nanoseconds since 1970.
+    /// Timestamp in nanoseconds since the Unix epoch.
     pub time: u64,
     pub stream: LogStream,
-    /// The text without its line end.
+    /// Line content without the trailing newline.
     pub data: Bytes,
     /// Whether the line continues in the next record of its stream.
     pub partial: bool,
 }
 
-/// Which lines are read.
+/// Options for reading a log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogOptions {
-    /// Whether to wait for new lines until the container ends.
+    /// Whether to wait for new lines until the container exits.
     pub follow: bool,
-    /// Only this number of lines at the end.
+    /// Number of lines to read from the end of the log.
     pub tail: Option<u64>,
-    /// Only lines not older than this, in nanoseconds since 1970.
+    /// Earliest timestamp to include, in nanoseconds since the Unix epoch.
     pub since: Option<u64>,
     pub stdout: bool,
     pub stderr: bool,
@@ -71,7 +72,7 @@ impl LogOptions {
     }
 }
 
-/// Appends one record to `out`. `data` must not be longer than [`MAX_DATA`].
+/// Appends a record to `out`. `data` must not exceed [`MAX_DATA`] bytes.
 pub fn encode(out: &mut Vec<u8>, time: u64, stream: LogStream, partial: bool, data: &[u8]) {
     let length = (data.len() as u32).to_le_bytes();
     out.extend_from_slice(&time.to_le_bytes());
@@ -81,7 +82,7 @@ pub fn encode(out: &mut Vec<u8>, time: u64, stream: LogStream, partial: bool, da
     out.extend_from_slice(&length);
 }
 
-/// Decodes time, stream, partial flag and length of the data. Returns `None` if the header is invalid.
+/// Decodes a header into its timestamp, stream, partial flag and payload length. Returns `None` if the header is invalid.
 pub fn decode_header(bytes: &[u8; HEADER_SIZE]) -> Option<(u64, LogStream, bool, usize)> {
     let mut time = [0; 8];
     time.copy_from_slice(&bytes[..8]);
@@ -98,12 +99,12 @@ pub fn decode_header(bytes: &[u8; HEADER_SIZE]) -> Option<(u64, LogStream, bool,
     (length <= MAX_DATA).then(|| (u64::from_le_bytes(time), stream, partial, length))
 }
 
-/// The path of a segment.
+/// Returns the path of a segment file.
 pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}"))
 }
 
-/// The numbers of the existing segments in ascending order.
+/// Returns the existing segment numbers in ascending order.
 pub fn segments(dir: &Path) -> Vec<u64> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let mut numbers: Vec<u64> =

@@ -1,6 +1,6 @@
-//! The plan of a container: its specification and image combined, with all defaults filled in.
+//! Container plan: the container spec merged with the image config and all defaults.
 //!
-//! The engine writes the plan, and the shim carries it out. Secrets are not part of it.
+//! The engine writes the plan and the shim executes it. The plan does not contain secrets.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,23 +10,23 @@ use serde::{Deserialize, Serialize};
 use crate::spec::{Device, DeviceRule, NetworkMode, Propagation, Resources, Sharing, Ulimit};
 use crate::wire::TerminalSize;
 
-/// What the shim sets up.
+/// Fully resolved container configuration for the shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
     pub id: String,
-    /// The name for messages.
+    /// Container name, used in messages.
     pub name: String,
-    /// The image's layers, lowest first.
+    /// Image layer directories, base layer first.
     pub layers: Vec<PathBuf>,
     /// The container's persistent directory: `upper`, `work`, `hosts`, `hostname`, `resolv.conf`.
     pub dir: PathBuf,
-    /// The folder of the users' seccomp profiles.
+    /// Directory containing custom seccomp profiles.
     pub seccomp_dir: PathBuf,
     /// The container's cgroup, as an absolute path within each hierarchy.
     pub cgroup: String,
     pub args: Vec<String>,
     pub env: Vec<String>,
-    /// Variables that it has for this run alone, where there is none by the same name in `env`.
+    /// Environment variables for this run only. Entries in `env` take precedence.
     #[serde(default)]
     pub run_env: Vec<String>,
     pub workdir: String,
@@ -35,7 +35,7 @@ pub struct Plan {
     pub hostname: String,
     pub domainname: Option<String>,
     pub mounts: Vec<PlanMount>,
-    /// Where binds would show what the container does not get.
+    /// Paths to mask because a bind mount would expose protected host files.
     #[serde(default)]
     pub masked_paths: Vec<MaskedPath>,
     pub network: NetworkMode,
@@ -48,7 +48,7 @@ pub struct Plan {
     #[serde(default)]
     pub cgroup_namespace: Sharing,
     pub resources: Resources,
-    /// The names (`CAP_…`) of the capabilities that the container keeps.
+    /// Names (`CAP_…`) of the capabilities granted to the container.
     pub capabilities: Vec<String>,
     pub ulimits: Vec<Ulimit>,
     pub sysctls: BTreeMap<String, String>,
@@ -57,31 +57,31 @@ pub struct Plan {
     pub oom_score_adj: Option<i32>,
     pub no_new_privileges: bool,
     pub shm_size: u64,
-    /// The host's user id for the container's root, if the container has its own user namespace.
+    /// Host UID of the container's root user, if the container has a user namespace.
     #[serde(default)]
     pub userns_root_id: Option<u32>,
     #[serde(default)]
     pub seccomp: SeccompFilter,
-    /// The name of an AppArmor profile.
+    /// AppArmor profile name.
     #[serde(default)]
     pub apparmor: Option<String>,
     #[serde(default)]
     pub devices: Devices,
-    /// Whether the container sees and may write the kernel's files that others do not.
+    /// Whether to skip masking system paths and mounting them read-only.
     #[serde(default)]
     pub system_paths: bool,
-    /// The first process's terminal, if it has one.
+    /// Terminal size, if the main process has a terminal.
     #[serde(default)]
     pub terminal: Option<TerminalSize>,
-    /// Whether its standard input is kept open.
+    /// Whether to keep stdin open.
     #[serde(default)]
     pub stdin: bool,
-    /// Programs of the host that run while the container is made, with the moments at which they do.
+    /// Hooks to run on the host during container creation, paired with their lifecycle stage.
     #[serde(default)]
     pub hooks: Vec<(String, Hook)>,
 }
 
-/// A program of the host that the engine runs while it makes a container, as OCI's runtimes know it.
+/// OCI runtime hook: a host command that runs during container creation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hook {
     pub path: PathBuf,
@@ -89,17 +89,17 @@ pub struct Hook {
     pub args: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// In seconds. By default it may take for ever.
+    /// Timeout in seconds. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u32>,
 }
 
-/// The standard streams of a container's first process. The engine tells the shim of them, which does not keep the plan.
+/// Standard stream configuration of the main process. Passed to the shim separately because the shim does not retain the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StandardStreams {
-    /// Pipes for output and errors. The input is at its end from the start.
+    /// Pipes for stdout and stderr. Reads from stdin return EOF.
     Output,
-    /// A pipe for input too.
+    /// Pipes for stdin, stdout and stderr.
     Input,
     Terminal,
 }
@@ -115,7 +115,7 @@ impl StandardStreams {
         }
     }
 
-    /// The word on the shim's command line.
+    /// Returns the value used on the shim's command line.
     pub fn as_arg(self) -> &'static str {
         match self {
             Self::Output => "output",
@@ -124,18 +124,18 @@ impl StandardStreams {
         }
     }
 
-    /// The streams that the word stands for.
+    /// Parses a value returned by [`Self::as_arg`].
     pub fn from_arg(arg: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|streams| streams.as_arg() == arg)
     }
 }
 
-/// The devices of the host that a container may use, besides those that all have.
+/// Host devices available to a container in addition to the default devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Devices {
-    /// All of them. All have files in the container's `/dev`, and these have others there too.
+    /// All host devices, created in the container's `/dev`, plus nodes for the listed devices.
     All(Vec<Device>),
-    /// These, which have files in the container, and those that fit a rule.
+    /// The listed devices, which are created in the container, plus any devices that match a rule.
     Some(Vec<Device>, Vec<DeviceRule>),
 }
 
@@ -146,7 +146,7 @@ impl Default for Devices {
 }
 
 impl Plan {
-    /// Folders of the host where both see what the other one mounts.
+    /// Returns the source directories of bind mounts with shared propagation.
     pub fn shared_sources(&self) -> impl Iterator<Item = &PathBuf> {
         self.mounts.iter().filter_map(|mount| match mount {
             PlanMount::Bind { source, propagation, .. } if propagation.is_shared() => Some(source),
@@ -154,12 +154,12 @@ impl Plan {
         })
     }
 
-    /// The host's id for a user or group id of the container.
+    /// Maps a container UID or GID to the corresponding host ID.
     pub fn to_host_id(&self, id: u32) -> u32 {
         self.userns_root_id.unwrap_or(0).saturating_add(id)
     }
 
-    /// All variables of the container's processes.
+    /// Returns the complete environment for the container's processes.
     pub fn environment(&self) -> Vec<String> {
         let key = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
         let keys: Vec<String> = self.env.iter().map(key).collect();
@@ -168,24 +168,24 @@ impl Plan {
     }
 }
 
-/// The system call filter of the container's processes.
+/// Seccomp filter for the container's processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeccompFilter {
-    /// The engine's default filter for the container's capabilities.
+    /// Default filter, derived from the container's capabilities.
     #[default]
     Default,
     None,
-    /// The profile with this name in the plan's folder of profiles.
+    /// Named profile in [`Plan::seccomp_dir`].
     Custom(String),
 }
 
-/// Something empty over a file or folder of the host that a bind would show.
+/// Host file or directory that is hidden by an empty mount because a bind mount would expose it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaskedPath {
     pub target: PathBuf,
 }
 
-/// A mount whose source exists.
+/// Mount with a resolved, existing source.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum PlanMount {
     Bind {
@@ -194,12 +194,12 @@ pub enum PlanMount {
         read_only: bool,
         propagation: Propagation,
         recursive: bool,
-        /// Whether the image's files at the target are copied into the source if it is empty.
+        /// Whether to populate an empty source with the image's files at the target path.
         copy_up: bool,
-        /// The name of the volume that is mounted, if it is one.
+        /// Volume name, for volume mounts.
         #[serde(default)]
         volume: Option<String>,
-        /// Flags `MOUNT_ATTR_…` besides that for `read_only`.
+        /// Additional `MOUNT_ATTR_…` flags, excluding the read-only flag.
         #[serde(default)]
         flags: u64,
     },
@@ -213,7 +213,7 @@ pub enum PlanMount {
 }
 
 impl PlanMount {
-    /// The path in the container.
+    /// Returns the mount point inside the container.
     pub fn target(&self) -> &PathBuf {
         match self {
             Self::Bind { target, .. } | Self::Tmpfs { target, .. } => target,
@@ -225,7 +225,7 @@ impl PlanMount {
         matches!(self, Self::Bind { propagation, .. } if propagation.is_shared())
     }
 
-    /// The name of the volume that is mounted, if it is one.
+    /// Returns the volume name, for volume mounts.
     pub fn volume(&self) -> Option<&String> {
         match self {
             Self::Bind { volume, .. } => volume.as_ref(),
@@ -234,10 +234,10 @@ impl PlanMount {
     }
 }
 
-/// Comes on the shim's standard input instead of its end if the container's surroundings cannot be had.
+/// Marker sent on the shim's stdin instead of EOF to cancel creation when the container's prerequisites cannot be set up.
 pub const CANCEL_MARKER: &[u8] = b"called off\n";
 
-/// Precedes the `len` bytes of a secret or config on the shim's standard input.
+/// Header that precedes the `len` bytes of a secret or config on the shim's stdin.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FileHeader {
     pub target: PathBuf,
@@ -247,16 +247,17 @@ pub struct FileHeader {
     pub len: usize,
 }
 
-/// The code of a failure that is caused by the container's own user namespace.
+/// Error code for failures caused by the container's user namespace.
 pub const USERNS_ERROR_CODE: i32 = -1;
 
-/// The shim's report on its standard output once the container is set up or has failed.
+/// Setup result that the shim writes to stdout.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
     Created {
         pid: i32,
     },
-    /// `code` is 126 or 127 when the command itself is at fault, [`NO_USERS`], or else 0.
+    /// Setup failed. `code` is 126 or 127 if the command cannot be executed, [`USERNS_ERROR_CODE`] for user namespace
+    /// errors, and 0 otherwise.
     Failed {
         message: String,
         code: i32,
@@ -265,20 +266,20 @@ pub enum Report {
 
 /// File names shared by the engine and the shim, relative to the run or persistent directory.
 pub mod file {
-    /// In the run directory: the shim's socket.
+    /// Shim socket, in the run directory.
     pub const SOCKET: &str = "shim.sock";
-    /// In the run directory: pid of the main process, and start time once started.
+    /// PID and start time of the main process once it has started, in the run directory.
     pub const STARTED: &str = "started";
-    /// In the run directory: the container's main process.
+    /// PID of the main process, in the run directory.
     pub const PID: &str = "pid";
-    /// In the persistent directory: the plan.
+    /// Container plan, in the persistent directory.
     pub const PLAN: &str = "plan.json";
-    /// In the persistent directory: the exit status, written once, atomically.
+    /// Exit status, in the persistent directory. Written once, atomically.
     pub const EXIT: &str = "exit.json";
-    /// In the persistent directory: the engine's record.
+    /// Engine's container record, in the persistent directory.
     pub const RECORD: &str = "record.json";
-    /// In the persistent directory: the names of the volumes that were made for the container alone, while it was created.
+    /// Names of the anonymous volumes created along with the container, in the persistent directory.
     pub const VOLUMES: &str = "volumes";
-    /// In the persistent directory: the log segments.
+    /// Log segments, in the persistent directory.
     pub const LOG: &str = "log";
 }

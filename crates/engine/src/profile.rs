@@ -1,10 +1,10 @@
-//! The default security profile of containers: capabilities, and masked and read-only paths. Device rules are in [`device`], and
-//! the system call filter is in [`seccomp`].
+//! Default container security profile: capabilities, masked paths and read-only paths. See [`device`] for device rules
+//! and [`seccomp`] for the system call filter.
 
 pub mod device;
 pub mod seccomp;
 
-/// The default capabilities of a container, which are the same as Docker's.
+/// Default container capabilities. Matches Docker.
 pub const CAPABILITIES: &[&str] = &[
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -22,7 +22,7 @@ pub const CAPABILITIES: &[&str] = &[
     "CAP_AUDIT_WRITE",
 ];
 
-/// All capabilities in the order of their numbers in the kernel.
+/// All capabilities, ordered by kernel capability number.
 pub const ALL_CAPABILITIES: &[&str] = &[
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -83,17 +83,17 @@ pub const MASKED_PATHS: &[&str] = &[
     "/sys/devices/virtual/powercap",
 ];
 
-/// Paths containers may read but not write.
+/// Paths mounted read-only in containers.
 pub const READONLY_PATHS: &[&str] =
     &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// The default limit for processes and threads. Servers use far fewer, and a node can run far more.
+/// Default limit on processes and threads. Well above typical server usage and well below node capacity.
 pub const PIDS_LIMIT: i64 = 4096;
 
-/// The default size of `/dev/shm` in bytes.
+/// Default size of `/dev/shm` in bytes.
 pub const SHM_SIZE: u64 = 64 << 20;
 
-/// The default capabilities of a container with some added and dropped. Names may omit `CAP_`, and `ALL` stands for all.
+/// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every capability.
 pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
     let add = canonical(add)?;
     let drop = canonical(drop)?;
@@ -107,8 +107,8 @@ pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, Stri
     Ok(granted.map(|name| (*name).to_owned()).collect())
 }
 
-/// All capabilities that a privileged container or command can be given: those of this process. A host may be a container too,
-/// and lack some.
+/// Returns the capabilities available to privileged containers and execs. Limited to this process's permitted set, which
+/// may be incomplete if the host is itself a container.
 pub fn available_capabilities() -> Vec<String> {
     let permitted = permitted_mask();
     let all = ALL_CAPABILITIES.iter().zip(0..);
@@ -116,7 +116,7 @@ pub fn available_capabilities() -> Vec<String> {
     granted.map(|(name, _)| (*name).to_owned()).collect()
 }
 
-/// The kernel's mask of the capabilities of this process.
+/// Returns this process's permitted capability mask.
 fn permitted_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("CapPrm:"));

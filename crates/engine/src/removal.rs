@@ -1,7 +1,7 @@
-//! Removes folders with untrusted content, such as those of containers and images. Blocks.
+//! Blocking recursive removal of untrusted directory trees, such as container and image filesystems.
 //!
-//! The standard library needs stack and an open file for each level, so a hundred thousand nested folders would end the daemon.
-//! Here, folders below [`DEEPEST`] levels are moved up before they are removed.
+//! The standard library uses a stack frame and a file descriptor per level, so 100,000 nested directories would crash
+//! the daemon. This module moves directories deeper than [`MAX_DEPTH`] to the top level before removing them.
 
 use std::ffi::{CStr, CString};
 use std::fs::{self, File, OpenOptions};
@@ -13,10 +13,10 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
-/// The number of levels to descend. Few programs nest more. Each level takes an open file and less than a page of stack.
+/// Maximum recursion depth, which few applications exceed. Each level uses one file descriptor and less than a page of stack.
 const MAX_DEPTH: u32 = 64;
 
-/// Removes a folder and everything in it. Does nothing if there is none.
+/// Removes a directory recursively. Succeeds if the directory does not exist.
 pub fn remove(path: &Path) -> io::Result<()> {
     let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
     let top = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
@@ -24,7 +24,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
         other => other?,
     };
     let mut names = 0..;
-    // The listing may have missed folders that were moved up.
+    // Repeat because the listing may have missed directories that were moved up.
     while remove_entries(&top, 0, &top, &mut names)? {}
     match fs::remove_dir(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -32,7 +32,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes what it finds in a folder so many levels below the top. False if that was nothing.
+/// Removes the entries of a directory `level` levels below `top`. Returns `false` if it was already empty.
 fn remove_entries(
     dir: &File,
     level: u32,
@@ -66,7 +66,7 @@ fn for_each_entry(dir: &File, mut visit: impl FnMut(&CStr) -> io::Result<()>) ->
     Ok(())
 }
 
-/// False if it is a folder.
+/// Unlinks an entry. Returns `false` if it is a directory.
 fn try_unlink(dir: &File, name: &CStr) -> io::Result<bool> {
     match unlinkat(dir, name, AtFlags::empty()) {
         Err(Errno::ISDIR) => Ok(false),
@@ -74,7 +74,7 @@ fn try_unlink(dir: &File, name: &CStr) -> io::Result<bool> {
     }
 }
 
-/// Somebody else may remove the same.
+/// Treats `ENOENT` as success because the entry may be removed concurrently.
 fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<bool> {
     match result {
         Ok(()) | Err(Errno::NOENT) => Ok(true),
@@ -86,7 +86,7 @@ fn move_up(dir: &File, name: &CStr, top: &File, names: &mut RangeFrom<u64>) -> i
     for number in names {
         let candidate = CString::new(number.to_string())?;
         match renameat(dir, name, top, &candidate) {
-            // There is something of this name.
+            // The name is taken; try the next one.
             Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOTDIR) => {}
             other => return ignore_not_found(other).map(drop),
         }

@@ -1,14 +1,14 @@
-//! The shim: one small process beside each container. It reads the container's output, writes its log, reaps its processes,
-//! reports its exit and answers requests on a socket. It outlives the daemon that started it.
+//! Per-container shim process. The shim writes the container's output to its log, reaps its processes, reports its exit
+//! status and serves requests on a socket. It outlives the daemon that started it.
 //!
-//! The shim has one thread and keeps almost nothing in memory. Whatever needs more (mounts, JSON, image files) runs in a
-//! forked child that ends when it is done:
+//! The shim is single-threaded and keeps its memory footprint minimal. Memory-intensive work (mounts, JSON, image files)
+//! runs in short-lived forked children.
 //!
-//! - `setup` makes the container: its root file system, mounts, users and cgroup.
-//! - `process` is what the container's first process does until it executes its command; `exec` runs further commands.
-//! - `streams` are the standard streams of the first process, from both sides.
-//! - `serve` is the shim's loop from then on.
-//! - `at_rest` is a program of its own: it works on the files of a container that does not run.
+//! - `setup` creates the container: root filesystem, mounts, users and cgroup.
+//! - `process` prepares the main process to execute its command; `exec` runs additional commands.
+//! - `streams` manages both ends of the main process's standard streams.
+//! - `serve` is the event loop that runs after setup.
+//! - `offline_copy` is a separate entry point for file operations on stopped containers.
 
 mod capabilities;
 mod exec;
@@ -48,24 +48,24 @@ use crate::log::writer::Writer;
 use crate::plan::{Report, StandardStreams, file};
 use crate::wire::Failure;
 
-/// The first word of the command line that works on the files of a container that does not run.
+/// Subcommand for file operations on a stopped container.
 pub(crate) const FILES_SUBCOMMAND: &str = "files";
 
-/// The command line that the engine passes.
+/// Command-line arguments passed by the engine.
 #[derive(Debug)]
 struct Arguments {
-    /// Folder of the container, which stays after a reboot.
+    /// Persistent container directory.
     dir: PathBuf,
-    /// Folder of the container below `/run`.
+    /// Runtime container directory under `/run`.
     run: PathBuf,
     log_size: u64,
     log_files: u32,
     streams: StandardStreams,
-    /// Folders of the host where both see what the other one mounts.
+    /// Host directories that are mounted with shared propagation.
     shared: Vec<PathBuf>,
 }
 
-/// Runs the shim to its end. Returns the exit code of the process.
+/// Runs the shim and returns its exit code.
 pub fn main() -> i32 {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if let [FILES_SUBCOMMAND, dir, run, action] =
@@ -113,18 +113,21 @@ impl Arguments {
 
 fn run(arguments: &Arguments) -> Result<(), String> {
     detach()?;
-    // They must be the host's own mounts, not the copies that this process has from now on.
+    // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
     let shared = SharedTrees::open(&arguments.shared)?;
     let host = HostRoot::open()?;
     unshare_mounts()?;
-    std::env::set_current_dir(&arguments.run).map_err(|e| format!("enter run directory: {e}"))?;
-    let listener = UnixListener::bind(file::SOCKET).map_err(|e| format!("bind socket: {e}"))?;
-    listener.set_nonblocking(true).map_err(|e| format!("socket: {e}"))?;
+    std::env::set_current_dir(&arguments.run)
+        .map_err(|e| format!("failed to enter run directory: {e}"))?;
+    let listener =
+        UnixListener::bind(file::SOCKET).map_err(|e| format!("failed to bind shim socket: {e}"))?;
+    listener.set_nonblocking(true).map_err(|e| format!("failed to configure shim socket: {e}"))?;
     let (inside, outside) = Streams::open(arguments.streams)?;
     let (status_read, status_write) = pipe()?;
     let (result_read, result_write) = pipe()?;
-    let notifier = serve::SeccompNotifier::new().map_err(|e| format!("socket pair: {e}"))?;
-    // SAFETY: this process has one thread, so the child may use the heap freely.
+    let notifier =
+        serve::SeccompNotifier::new().map_err(|e| format!("failed to create socket pair: {e}"))?;
+    // SAFETY: this process is single-threaded, so the child can safely allocate.
     let child = match unsafe { nix::unistd::fork() }.map_err(|e| format!("fork: {e}"))? {
         ForkResult::Child => {
             let status = setup::Status { read: status_read, write: status_write };
@@ -164,29 +167,31 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     serve::run(container, listener, streams, log, notifier)
 }
 
-/// Makes this process independent of the daemon: its session, descriptors and signals. Orphans of the container become
-/// children of this process.
+/// Detaches from the daemon's session, descriptors and signals, and becomes the subreaper for the container's orphaned
+/// processes.
 fn detach() -> Result<(), String> {
-    // SAFETY: nothing in this process uses the closed descriptors yet.
+    // SAFETY: this process does not use any of the closed descriptors.
     unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
-    // The call fails only if this process leads a session already.
+    // Fails only if this process is already a session leader.
     let _ = nix::unistd::setsid();
-    // The keyring of the daemon's session may hold keys of the host, so the container gets a new one. The call fails on kernels
-    // without keyrings, which have no keys to share.
-    // SAFETY: plain numbers, and no name.
+    // The daemon's session keyring may contain host keys, so join a new one. Failure is harmless: it only occurs on
+    // kernels without keyring support.
+    // SAFETY: the call takes only integers and a null keyring name.
     unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0) };
     let _ = nix::sys::prctl::set_name(c"swarmd-shim");
-    nix::sys::prctl::set_child_subreaper(true).map_err(|e| format!("become subreaper: {e}"))?;
+    nix::sys::prctl::set_child_subreaper(true)
+        .map_err(|e| format!("failed to become subreaper: {e}"))?;
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&blocked_signals()), None)
-        .map_err(|e| format!("block signals: {e}"))?;
+        .map_err(|e| format!("failed to block signals: {e}"))?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     Ok(())
 }
 
-/// Gives this process mounts of its own.
+/// Moves this process into a new mount namespace.
 fn unshare_mounts() -> Result<(), String> {
-    nix::sched::unshare(CloneFlags::CLONE_NEWNS).map_err(|e| format!("unshare mounts: {e}"))?;
-    // Mounts of this process must not appear on the host, but unmounts on the host must take effect here.
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS)
+        .map_err(|e| format!("failed to unshare mount namespace: {e}"))?;
+    // Use slave propagation: new mounts must not appear on the host, but host unmounts must propagate here.
     nix::mount::mount(
         None::<&str>,
         "/",
@@ -194,10 +199,10 @@ fn unshare_mounts() -> Result<(), String> {
         MsFlags::MS_REC | MsFlags::MS_SLAVE,
         None::<&str>,
     )
-    .map_err(|e| format!("make mounts private: {e}"))
+    .map_err(|e| format!("failed to set mount propagation: {e}"))
 }
 
-/// Signals that must not end the shim, which ends only after its container.
+/// Returns the signals to block so that the shim exits only after its container.
 fn blocked_signals() -> SigSet {
     let mut set = SigSet::empty();
     for signal in [
@@ -215,28 +220,28 @@ fn blocked_signals() -> SigSet {
     set
 }
 
-/// Waits for the child that makes the container, and reads its report. The read does not wait for the end of the pipe, because
-/// the container's first process may still hold its writing end.
+/// Waits for the setup child and reads its report. Does not wait for EOF, because the container's main process may still
+/// hold the write end.
 fn setup_report(result: OwnedFd, child: Pid) -> Report {
     let status = nix::sys::wait::waitpid(child, None);
     serde_json::from_str(&read_available(result)).unwrap_or_else(|_| {
-        failure_report(format!("container setup ended without a result ({status:?})"))
+        failure_report(format!("container setup exited without a result ({status:?})"))
     })
 }
 
-/// Sends the report to the engine, which reads one line.
+/// Sends the report to the engine as a single JSON line.
 fn send_report(report: &Report) {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
     let _ = nix::unistd::write(std::io::stdout(), &line);
 }
 
-/// Closes the daemon's pipes.
+/// Redirects the standard streams to `/dev/null`, closing the daemon's pipes.
 fn close_stdio() -> Result<(), String> {
     let null = File::options().read(true).write(true).open("/dev/null");
-    let null = null.map_err(|e| format!("open /dev/null: {e}"))?;
+    let null = null.map_err(|e| format!("failed to open /dev/null: {e}"))?;
     for target in 0..=2 {
-        // SAFETY: both descriptors are open, and no value in this process owns the standard ones.
+        // SAFETY: both descriptors are open, and the standard descriptors are not owned by any Rust value.
         if unsafe { libc::dup2(null.as_raw_fd(), target) } < 0 {
             return Err(format!("dup2: {}", std::io::Error::last_os_error()));
         }
@@ -244,8 +249,8 @@ fn close_stdio() -> Result<(), String> {
     Ok(())
 }
 
-/// Gives back the memory of code that only the setup or a command needed. If it is needed again, it is read from the page cache.
-/// Only mappings up to the code can be dropped: later ones hold relocated data.
+/// Releases code pages that were only needed for setup or exec. They are reloaded from the page cache on demand.
+/// Mappings after the code segment contain relocated data and must be retained.
 fn release_code_pages() {
     let Ok(exe) = std::env::current_exe() else { return };
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
@@ -260,8 +265,8 @@ fn release_code_pages() {
         else {
             return;
         };
-        // SAFETY: up to the code, a read-only private mapping of a file has no changes to lose. Dropped pages are read again on
-        // the next access.
+        // SAFETY: read-only private file mappings up to the code segment are unmodified, so dropped pages are reloaded
+        // intact on the next access.
         unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
         if is_code {
             return;
@@ -269,7 +274,7 @@ fn release_code_pages() {
     }
 }
 
-/// A failure that is not the command's fault.
+/// Creates a failure that is not attributable to the command.
 fn failure(message: impl Into<String>) -> Failure {
     Failure { message: message.into(), code: 0 }
 }

@@ -1,4 +1,4 @@
-//! The specification of a container. `Engine::create` turns it into a plan, and the shim carries out the plan.
+//! Container specification. `Engine::create` converts it into a plan, which the shim executes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,57 +10,57 @@ use zeroize::Zeroizing;
 
 use crate::wire::TerminalSize;
 
-/// What a container should be. The default has no image and the default limits.
+/// Desired configuration of a container. The default has no image and uses the default limits.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
-    /// Lower-case hexadecimal digits that the container's ID starts with, at most 32. The rest of the ID is random.
+    /// Prefix of the container ID: at most 32 lowercase hex digits. The rest of the ID is random.
     pub id_prefix: String,
-    /// The name, unique on this node. If empty, it is the first 12 characters of the id.
+    /// Container name, unique on this node. Defaults to the first 12 characters of the ID if empty.
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub owner: Owner,
-    /// The id, digest or name of an image in the store.
+    /// ID, digest or name of an image in the store.
     pub image: String,
     /// Replaces the image's entrypoint and discards the image's command.
     pub entrypoint: Option<Vec<String>>,
     /// Replaces the image's command when not empty.
     pub cmd: Vec<String>,
-    /// `KEY=VALUE` sets a variable, and `KEY` alone removes one of the image.
+    /// `KEY=VALUE` sets a variable; `KEY` alone unsets a variable defined by the image.
     pub env: Vec<String>,
     pub workdir: Option<String>,
     /// `uid[:gid]` or names, resolved in the container's `/etc/passwd` and `/etc/group`.
     pub user: Option<String>,
-    /// Additional groups, names or ids.
+    /// Supplementary groups, as names or IDs.
     pub groups: Vec<String>,
     pub hostname: Option<String>,
     pub domainname: Option<String>,
-    /// The address for the container's own hostname in `/etc/hosts`.
+    /// Address of the container's hostname in `/etc/hosts`.
     pub address: Option<IpAddr>,
-    /// Extra lines of `/etc/hosts`.
+    /// Additional `/etc/hosts` entries.
     pub hosts: Vec<(IpAddr, String)>,
-    /// The content of `/etc/resolv.conf`. The default is the node's file.
+    /// Contents of `/etc/resolv.conf`. Defaults to the node's file.
     pub resolv_conf: Option<String>,
     pub mounts: Vec<Mount>,
-    /// Files and folders of the host that are empty in the container where it binds a folder around them. A file that it binds
-    /// by its own path is shown.
+    /// Host paths that are masked if the container bind-mounts one of their parent directories. A file that is
+    /// bind-mounted directly remains visible.
     pub hidden: Vec<PathBuf>,
-    /// Secrets and configs. They are never written to a disk, so the stored record lacks them.
+    /// Secrets and configs. They are never written to disk, so they are omitted from the stored record.
     #[serde(skip)]
     pub files: Vec<SecretFile>,
     pub network: NetworkMode,
-    /// Gives the container its own user namespace, whose 65,536 ids are mapped to the host's ids from this one on. The network
-    /// namespace must then belong to a user namespace with the same mapping.
+    /// First host ID of the container's user namespace, which maps 65,536 IDs. If set, the network namespace must be
+    /// owned by a user namespace with the same mapping.
     pub users: Option<u32>,
     pub resources: Resources,
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,
-    /// Gives the container all capabilities and devices, and lifts the filter of system calls and the protection of kernel files.
+    /// Grants all capabilities and devices, and disables the seccomp filter and the masked and read-only paths.
     pub privileged: bool,
     pub devices: Vec<Device>,
-    /// Devices that vendors describe on the node, by names such as `vendor.com/class=name`.
+    /// CDI device names, such as `vendor.com/class=name`.
     pub cdi: Vec<String>,
-    /// Permits the use of further devices, whose files the container makes itself.
+    /// Device cgroup rules for additional devices. The container creates the device nodes.
     pub device_rules: Vec<DeviceRule>,
     pub pid: Sharing,
     pub ipc: Sharing,
@@ -68,19 +68,19 @@ pub struct ContainerSpec {
     pub cgroup: Sharing,
     pub ulimits: Vec<Ulimit>,
     pub sysctls: BTreeMap<String, String>,
-    /// Mounts the root file system read-only.
+    /// Mounts the root filesystem read-only.
     pub read_only: bool,
-    /// Runs an init process as pid 1, which reaps orphaned processes and forwards signals.
+    /// Runs an init process as PID 1, which reaps orphaned processes and forwards signals.
     pub init: bool,
-    /// Gives the container's first process a terminal as its standard streams.
+    /// Allocates a TTY for the main process.
     pub tty: bool,
-    /// The size of the terminal at the start.
+    /// Initial terminal size.
     pub console: TerminalSize,
-    /// Keeps standard input open for those who attach themselves. Without it, the input is at its end from the start.
+    /// Keeps stdin open for attached clients. Otherwise the container reads EOF.
     pub stdin: bool,
-    /// A signal's name or number. The default is that of the image, or else SIGTERM.
+    /// Signal name or number. Defaults to the image's stop signal, or SIGTERM.
     pub stop_signal: Option<String>,
-    /// How long `Engine::stop` waits before it kills the container. The default is 10 s.
+    /// Time that `Engine::stop` waits before killing the container. Defaults to 10 seconds.
     pub stop_grace: Option<Duration>,
     /// Replaces the image's health check.
     pub healthcheck: Option<Healthcheck>,
@@ -88,56 +88,56 @@ pub struct ContainerSpec {
     pub log: LogLimits,
     pub no_new_privileges: bool,
     pub seccomp: Seccomp,
-    /// The name of an AppArmor profile that is loaded on the host. Without a name, no profile applies.
+    /// Name of an AppArmor profile loaded on the host. If `None`, no profile is applied.
     pub apparmor: Option<String>,
-    /// The size of `/dev/shm` in bytes. The default is 64 MiB.
+    /// Size of `/dev/shm` in bytes. Defaults to 64 MiB.
     pub shm_size: Option<u64>,
-    /// Shows all of `/proc` and `/sys`, and lets the container write to it as far as its capabilities allow.
+    /// Unmasks `/proc` and `/sys` and mounts them writable, subject to the container's capabilities.
     pub system_paths: bool,
 }
 
 impl ContainerSpec {
-    /// The hostname: the specified one, or else the beginning of the container's id.
+    /// Returns the specified hostname, or the short container ID by default.
     pub fn effective_hostname<'a>(&'a self, id: &'a str) -> &'a str {
         self.hostname.as_deref().unwrap_or_else(|| id.get(..12).unwrap_or(id))
     }
 }
 
-/// Who looks after a container. Nobody else starts or removes it by himself.
+/// The component responsible for a container. No other component starts or removes the container automatically.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
-    /// The agent: the container belongs to a task. It is set up when it is created.
+    /// A task container, managed by the agent and set up at creation.
     #[default]
     Task,
-    /// A person or a program on this node. The container is set up at each start, so that it can be started again and again.
+    /// A standalone container. It is set up on every start, so it can be restarted.
     User,
 }
 
-/// Whose namespace of one kind a container has.
+/// Sharing mode of a namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sharing {
-    /// One of its own.
+    /// A new namespace.
     #[default]
     Private,
-    /// That of the host.
+    /// The host's namespace.
     Host,
-    /// The one at this path. It belongs to another container.
+    /// Another container's namespace, identified by path.
     Other(PathBuf),
 }
 
-/// A device of the host in the container.
+/// A host device exposed to the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
     pub source: PathBuf,
     pub target: PathBuf,
-    /// Any of `r` (read), `w` (write) and `m` (make a file for it).
+    /// Any combination of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
-    /// What its file in the container has otherwise than that of the host.
+    /// Overrides for the device node in the container.
     #[serde(default)]
     pub file: DeviceFile,
 }
 
-/// Properties of a device's file. Those that are missing are the host's.
+/// Device node attributes. Unset fields default to the values of the host's node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceFile {
     /// `b` for a block device, `c` for a character device.
@@ -149,40 +149,40 @@ pub struct DeviceFile {
     pub gid: Option<u32>,
 }
 
-/// Permits some kinds of access to some devices.
+/// A device cgroup rule that allows access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceRule {
     /// `b` for block devices, `c` for character devices, `a` for both.
     pub kind: char,
-    /// `None` stands for all numbers.
+    /// Major number, or `None` to match any.
     pub major: Option<u32>,
-    /// `None` stands for all numbers.
+    /// Minor number, or `None` to match any.
     pub minor: Option<u32>,
-    /// Any of `r` (read), `w` (write) and `m` (make a file for it).
+    /// Any combination of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
 }
 
-/// What a container of a user is given anew at each start.
+/// Options supplied each time a standalone container starts.
 #[derive(Debug, Clone, Default)]
 pub struct StartOptions {
     pub network: NetworkMode,
-    /// Replaces the container's own.
+    /// Overrides the container's hostname.
     pub hostname: Option<String>,
-    /// The address for the container's own hostname in `/etc/hosts`.
+    /// Address of the container's hostname in `/etc/hosts`.
     pub address: Option<IpAddr>,
-    /// Extra lines of `/etc/hosts`.
+    /// Additional `/etc/hosts` entries.
     pub hosts: Vec<(IpAddr, String)>,
-    /// The content of `/etc/resolv.conf`. The default is the node's file.
+    /// Contents of `/etc/resolv.conf`. Defaults to the node's file.
     pub resolv_conf: Option<String>,
-    /// Variables of the environment, where the container has none by the same name.
+    /// Additional environment variables. The container's variables take precedence.
     pub env: Vec<String>,
     pub pid: Sharing,
     pub ipc: Sharing,
-    /// Secrets and configs for this run. They are never written to a disk.
+    /// Secrets and configs for this run. They are never written to disk.
     pub files: Vec<SecretFile>,
     /// Secret environment variables for this run. They override variables of the same name.
     pub secret_env: SecretEnv,
-    /// Replaces what the owner keeps with the container.
+    /// Replaces the owner's metadata stored with the container.
     pub metadata: Option<serde_json::Value>,
 }
 
@@ -196,23 +196,23 @@ pub struct Mount {
 /// The source of a mount.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum MountKind {
-    /// A path of this node, which must exist.
+    /// An existing path on the node.
     Bind { source: PathBuf, read_only: bool, propagation: Propagation, recursive: bool },
-    /// A local volume, which is created if it is missing. An empty volume gets the image's files unless `nocopy` is set.
+    /// A local volume, created if missing. An empty volume is populated from the image unless `nocopy` is set.
     Volume {
         name: String,
         read_only: bool,
         nocopy: bool,
         labels: BTreeMap<String, String>,
-        /// The options `type`, `o` and `device` of a volume whose content is elsewhere.
+        /// Driver options (`type`, `o` and `device`) of a volume with external storage.
         #[serde(default)]
         options: BTreeMap<String, String>,
     },
-    /// A file system in memory with this size in bytes and these permission bits (1777 octal by default).
+    /// A tmpfs. `size` is in bytes, and `mode` defaults to 1777 (octal).
     Tmpfs {
         size: Option<u64>,
         mode: Option<u32>,
-        /// `exec`, or an option of the kernel such as `uid=1000`.
+        /// `exec`, or kernel mount options such as `uid=1000`.
         #[serde(default)]
         options: Vec<String>,
     },
@@ -232,12 +232,12 @@ pub enum Propagation {
 }
 
 impl Propagation {
-    /// Whether what the container mounts there appears on the host.
+    /// Returns whether mounts created by the container propagate to the host.
     pub fn is_shared(self) -> bool {
         matches!(self, Self::Shared | Self::Rshared)
     }
 
-    /// The name as a mount option.
+    /// Returns the name of the mount option.
     pub fn option(self) -> &'static str {
         match self {
             Self::Rprivate => "rprivate",
@@ -280,62 +280,62 @@ impl std::fmt::Debug for SecretFile {
     }
 }
 
-/// Which system calls the container's processes may make.
+/// Seccomp filter of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seccomp {
-    /// The engine's default filter, which also permits the calls that belong to the container's capabilities.
+    /// The default filter, which also allows the system calls that match the container's capabilities.
     #[default]
     Default,
-    /// No filter applies.
+    /// No filter.
     Unconfined,
-    /// A filter by a profile in Docker's format.
+    /// A custom profile in Docker's format.
     Profile(String),
 }
 
-/// The network the container's processes see.
+/// Network namespace of a container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub enum NetworkMode {
-    /// The container's own network namespace, which has only a loopback interface.
+    /// A new network namespace with only a loopback interface.
     #[default]
     None,
-    /// The network of the node.
+    /// The host's network namespace.
     Host,
     /// The path of an existing network namespace.
     Namespace(PathBuf),
 }
 
-/// The limits of a container.
+/// Resource limits of a container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
-    /// Billionths of a CPU. There is no limit by default.
+    /// CPU limit in billionths of a CPU. Unlimited by default.
     pub nano_cpus: Option<u64>,
-    /// The relative CPU weight in shares of cgroup version 1. The normal weight is 1024.
+    /// Relative CPU weight in cgroup v1 shares. The default weight is 1024.
     pub cpu_shares: Option<u64>,
     pub cpuset_cpus: Option<String>,
-    /// Bytes of memory. There is no limit by default.
+    /// Memory limit in bytes. Unlimited by default.
     pub memory: Option<u64>,
-    /// Bytes of memory that the kernel tries to leave to this container when memory is short.
+    /// Soft memory limit in bytes, which the kernel tries to honor under memory pressure.
     pub memory_reservation: Option<u64>,
-    /// Memory and swap together in bytes, or -1 for no limit. The default is twice `memory`.
+    /// Limit on memory plus swap in bytes, or -1 for unlimited. Defaults to twice `memory`.
     pub memory_swap: Option<i64>,
-    /// How readily memory is swapped out, from 0 to 100. Only cgroup version 1 knows it.
+    /// Swappiness from 0 to 100. Only supported on cgroup v1.
     pub swappiness: Option<u64>,
-    /// The number of processes and threads, or -1 for no limit. The default is 4096.
+    /// Maximum number of processes and threads, or -1 for unlimited. Defaults to 4096.
     pub pids: Option<i64>,
-    /// Microseconds of CPU time in each [`Resources::cpu_period`], instead of `nano_cpus`.
+    /// CPU time per [`Resources::cpu_period`] in microseconds. An alternative to `nano_cpus`.
     pub cpu_quota: Option<i64>,
-    /// Microseconds. The default is 100 ms.
+    /// CFS period in microseconds. Defaults to 100 ms.
     pub cpu_period: Option<u64>,
-    /// Microseconds for real-time processes in each period, and that period.
+    /// Real-time CPU time per `cpu_rt_period`. Both are in microseconds.
     pub cpu_rt_runtime: Option<i64>,
     pub cpu_rt_period: Option<u64>,
     pub cpuset_mems: Option<String>,
-    /// The relative weight for disks, from 10 to 1000.
+    /// Relative block I/O weight, from 10 to 1000.
     pub blkio_weight: Option<u16>,
 }
 
-/// One resource limit by its short name (`nofile`, `nproc`, …).
+/// A resource limit, identified by its short name (`nofile`, `nproc`, …).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ulimit {
     pub name: String,
@@ -343,7 +343,7 @@ pub struct Ulimit {
     pub hard: u64,
 }
 
-/// How much log is kept: `max_files` files of `max_size` bytes each; of 0 bytes, nothing is.
+/// Log retention: `max_files` files of `max_size` bytes each. A size of 0 disables logging.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LogLimits {
     pub max_size: u64,
@@ -386,7 +386,7 @@ impl From<&Healthcheck> for crate::image::Healthcheck {
     }
 }
 
-/// A health check of an image or a service. Missing times have Docker's defaults.
+/// Health check configuration of an image or service. Unset durations use Docker's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Healthcheck {
@@ -399,19 +399,19 @@ pub struct Healthcheck {
     pub retries: Option<u32>,
 }
 
-/// A command run inside a running container.
+/// A command to execute in a running container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {
     pub cmd: Vec<String>,
-    /// Added to the container's own environment.
+    /// Variables added to the container's environment.
     pub env: Vec<String>,
     pub workdir: Option<String>,
-    /// The same as in [`ContainerSpec::user`]. The default is the container's user.
+    /// Same format as [`ContainerSpec::user`]. Defaults to the container's user.
     pub user: Option<String>,
-    /// The command is killed after this time. There is no limit by default.
+    /// Time after which the command is killed. Unlimited by default.
     pub timeout: Option<Duration>,
-    /// Bytes of output that are kept. The rest is dropped. 0 stands for 64 KiB.
+    /// Maximum captured output in bytes; the rest is discarded. 0 selects the default of 64 KiB.
     pub max_output: usize,
 }
 
@@ -425,10 +425,10 @@ pub struct ExecResult {
     pub timed_out: bool,
 }
 
-/// What `Engine::remove` does with the container's anonymous volumes.
+/// Volume removal policy for `Engine::remove`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoveVolumes {
     Keep,
-    /// Removes the volumes that were created for this container alone.
+    /// Removes the container's anonymous volumes.
     Anonymous,
 }

@@ -12,24 +12,24 @@ use crate::spec::{ContainerSpec, Healthcheck, Owner, StartOptions};
 /// A container's identity, as `create` returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
-    /// The id, which has 64 hexadecimal digits.
+    /// Container ID (64 hex digits).
     pub id: String,
     pub name: String,
 }
 
-/// The phase of a container's life.
+/// Lifecycle phase of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
     /// The container is set up but not started.
     Created,
-    /// Its main process runs.
+    /// The main process is running.
     Running,
-    /// Its main process ended.
+    /// The main process has exited.
     Exited(ExitStatus),
 }
 
 impl Phase {
-    /// Docker's word for the phase.
+    /// Returns Docker's name for the phase.
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -39,21 +39,21 @@ impl Phase {
     }
 }
 
-/// How a container's main process ended.
+/// Exit status of a container's main process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
     /// The exit code, or 128 plus the number of the signal that killed the process.
     pub code: i32,
-    /// The signal that killed it.
+    /// The signal that killed the process, if any.
     pub signal: Option<i32>,
-    /// Whether the kernel killed a process of the container because memory ran out.
+    /// Whether the OOM killer killed a process in the container.
     pub oom_killed: bool,
-    /// Nanoseconds since 1970.
+    /// Exit time in nanoseconds since the Unix epoch.
     pub finished_at: u64,
-    /// Why the engine ended the container or could not observe its end, such as after a reboot.
+    /// Reason that the engine terminated the container or could not observe its exit, such as a reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Whether the node was restarted before the engine learnt of the end. Then its shutdown may have ended the container.
+    /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have stopped the container.
     #[serde(skip)]
     pub node_restarted: bool,
 }
@@ -64,31 +64,31 @@ pub enum HealthState {
     /// The container has no health check.
     #[default]
     None,
-    /// No check has succeeded yet, but the container still has time.
+    /// No check has succeeded yet, but the container is not yet considered unhealthy.
     Starting,
     Healthy,
     Unhealthy,
 }
 
-/// What the last health checks of a container have found.
+/// Results of a container's recent health checks.
 #[derive(Debug, Clone, Default)]
 pub struct HealthLog {
-    /// Checks that have failed one after the other.
+    /// Number of consecutive failed checks.
     pub failures: u32,
-    /// The newest last.
+    /// Recent checks, oldest first.
     pub checks: VecDeque<CheckResult>,
 }
 
-/// One health check.
+/// Result of a single health check.
 #[derive(Debug, Clone)]
 pub struct CheckResult {
-    /// Nanoseconds since 1970.
+    /// Start time in nanoseconds since the Unix epoch.
     pub started_at: u64,
-    /// Nanoseconds since 1970.
+    /// End time in nanoseconds since the Unix epoch.
     pub finished_at: u64,
-    /// That of its command; -1 if it was ended or could not run.
+    /// Exit code of the command, or -1 if it was killed or failed to start.
     pub code: i32,
-    /// The beginning of what it wrote, or why it could not run.
+    /// Truncated output of the command, or the error if it failed to start.
     pub output: String,
 }
 
@@ -97,36 +97,37 @@ pub struct CheckResult {
 pub struct ContainerState {
     pub id: String,
     pub name: String,
-    /// The id of its image.
+    /// Image ID.
     pub image_id: String,
     pub phase: Phase,
-    /// Whether its processes are suspended.
+    /// Whether the container is paused.
     pub is_paused: bool,
-    /// The main process's id on the host, until the container has ended.
+    /// Host PID of the main process, or `None` after it exits.
     pub pid: Option<i32>,
-    /// Nanoseconds since 1970.
+    /// Creation time in nanoseconds since the Unix epoch.
     pub created_at: u64,
-    /// Nanoseconds since 1970. Missing before the start.
+    /// Start time in nanoseconds since the Unix epoch, or `None` if not started.
     pub started_at: Option<u64>,
     pub health: HealthState,
-    /// Why the last health check failed, on one line. Empty if it did not.
+    /// Single-line error from the last health check. Empty if the check passed.
     pub health_failure: String,
     pub health_log: Arc<HealthLog>,
     pub(crate) record: Arc<Record>,
 }
 
 impl ContainerState {
-    /// The labels of a container that belongs to a task. What users write on theirs says nothing of tasks.
+    /// Returns the labels if this is a task container. Labels of standalone containers are user-controlled and must not
+    /// be used to identify tasks.
     pub fn task_labels(&self) -> Option<&BTreeMap<String, String>> {
         (self.owner() == Owner::Task).then(|| self.labels())
     }
 
-    /// Returns whether the container runs a build step. Only those are created without an image.
+    /// Returns whether the container runs a build step. Only build containers have no image.
     pub fn is_build(&self) -> bool {
         self.spec().image.is_empty()
     }
 
-    /// The labels, which a user may have chosen.
+    /// Returns the labels, which may be user-controlled.
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.record.spec.labels
     }
@@ -135,39 +136,39 @@ impl ContainerState {
         self.record.spec.owner
     }
 
-    /// What the container's owner keeps with it (`Engine::keep`).
+    /// Returns the metadata that the owner stored with the container.
     pub fn metadata(&self) -> &serde_json::Value {
         &self.record.metadata
     }
 
-    /// The specification without its `files`.
+    /// Returns the specification, without `files`.
     pub fn spec(&self) -> &ContainerSpec {
         &self.record.spec
     }
 
-    /// What the container runs, with all defaults filled in.
+    /// Returns the plan, with all defaults applied.
     pub fn plan(&self) -> &Plan {
         &self.record.plan
     }
 
-    /// The health check of the specification, or else of the image.
+    /// Returns the health check from the specification, falling back to the image's.
     pub fn healthcheck(&self) -> Option<&Healthcheck> {
         self.record.healthcheck.as_ref()
     }
 
-    /// The number of the signal that stops it.
+    /// Returns the stop signal number.
     pub fn stop_signal(&self) -> i32 {
         self.record.stop_signal
     }
 }
 
-/// Nanoseconds since 1970.
+/// Returns the current time in nanoseconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The stored record of a container (`record.json`), from which a new daemon takes the container over.
+/// Persistent container record (`record.json`), used to restore the container after a daemon restart.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub id: String,
@@ -175,41 +176,41 @@ pub(crate) struct Record {
     pub created_at: u64,
     pub image_id: String,
     pub spec: ContainerSpec,
-    /// Without what its devices bring with them.
+    /// The plan before CDI edits are applied.
     pub plan: Plan,
-    /// What the devices of vendors have brought with them at the last start.
+    /// CDI edits from the last start.
     #[serde(default)]
     pub edits: Edits,
-    /// Whether the container has secrets or configs. They are lost when its shim ends.
+    /// Whether the container has secrets or configs, which are lost when the shim exits.
     pub has_files: bool,
-    /// The names of volumes that were created for this container alone.
+    /// Names of the container's anonymous volumes.
     pub anonymous_volumes: Vec<String>,
-    /// The health check of the specification, or else of the image.
+    /// Health check from the specification, falling back to the image's.
     pub healthcheck: Option<Healthcheck>,
-    /// The number of the signal that stops the container.
+    /// Stop signal number.
     pub stop_signal: i32,
-    /// What the container's owner keeps with it. The engine does not look at it.
+    /// Opaque metadata stored by the container's owner.
     #[serde(default)]
     pub metadata: serde_json::Value,
-    /// Whether a container of a user was set up for a run at some time. Before that, it has no shim and has not ended.
+    /// Whether a standalone container has ever been set up. Until then, it has no shim and no exit status.
     #[serde(default)]
     pub was_set_up: bool,
 }
 
 impl Record {
-    /// What the shim sets up.
+    /// Returns the plan with the CDI edits applied, as passed to the shim.
     pub fn edited_plan(&self) -> Plan {
         let mut plan = self.plan.clone();
         self.edits.apply(&mut plan);
         plan
     }
 
-    /// The names of all volumes of the container.
+    /// Returns the names of the container's volumes.
     pub fn volumes(&self) -> impl Iterator<Item = &String> {
         self.plan.mounts.iter().filter_map(PlanMount::volume)
     }
 
-    /// Gives the container what it has for one run.
+    /// Applies the options for the next run.
     pub fn apply_start_options(&mut self, options: StartOptions) {
         let StartOptions {
             network,

@@ -1,4 +1,4 @@
-//! Resource limits of containers, and the number of files that the daemon itself may open.
+//! Container ulimits and the daemon's open file limit.
 
 use std::sync::OnceLock;
 
@@ -7,11 +7,12 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
 use crate::spec::Ulimit;
 
-/// The daemon's soft and hard limits for open files at its start.
+/// The daemon's soft and hard open file limits at startup.
 static INITIAL_NOFILE: OnceLock<(u64, u64)> = OnceLock::new();
 
-/// Raises this process's limit for open files as far as permitted and returns it. Shells and service managers set a low limit,
-/// which a few hundred connections reach. Containers keep the limit that the daemon was started with: `LimitNOFILE` of its unit.
+/// Raises the open file limit of this process to the hard limit and returns it. Shells and service managers set a low
+/// limit that a few hundred connections exhaust. Containers keep the daemon's initial limit, which is `LimitNOFILE` in
+/// its systemd unit.
 pub fn raise_open_files() -> std::io::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     INITIAL_NOFILE.get_or_init(|| (soft, hard));
@@ -19,7 +20,7 @@ pub fn raise_open_files() -> std::io::Result<u64> {
     Ok(hard)
 }
 
-/// The limits that a container specifies, and for open files else the one that the daemon was started with.
+/// Returns the requested limits, with `nofile` defaulting to the daemon's initial limit.
 pub(crate) fn container_limits(requested: &[Ulimit]) -> Vec<Ulimit> {
     let mut limits = requested.to_vec();
     let has_nofile = requested.iter().any(|limit| limit.name.eq_ignore_ascii_case("nofile"));
@@ -29,7 +30,7 @@ pub(crate) fn container_limits(requested: &[Ulimit]) -> Vec<Ulimit> {
     limits
 }
 
-/// The resource with this short name.
+/// Returns the resource for a short name such as `nofile`.
 pub fn resource(name: &str) -> Option<Resource> {
     Some(match name.to_ascii_lowercase().as_str() {
         "as" => Resource::RLIMIT_AS,
@@ -52,7 +53,7 @@ pub fn resource(name: &str) -> Option<Resource> {
     })
 }
 
-/// Permits this limit to the child processes.
+/// Raises the hard limit of this process if necessary, so that child processes can set `limit`.
 pub fn raise_hard_limit(limit: &Ulimit) -> Result<(), String> {
     let Some(resource) = resource(&limit.name) else {
         return Err(format!("unknown ulimit {:?}", limit.name));
@@ -64,7 +65,7 @@ pub fn raise_hard_limit(limit: &Ulimit) -> Result<(), String> {
     }
     setrlimit(resource, soft, limit.hard).map_err(|error| match error {
         Errno::EPERM => format!(
-            "ulimit {}: {} is above {}, the most that the daemon of this node may give",
+            "ulimit {}: {} exceeds {}, the maximum that the daemon on this node can grant",
             limit.name,
             format_limit(limit.hard),
             format_limit(max)
@@ -100,8 +101,8 @@ mod tests {
         let request = |hard| raise_hard_limit(&Ulimit { name: "nofile".to_owned(), soft: 1, hard });
         assert_eq!(request(max), Ok(()));
         let expected = format!(
-            "ulimit nofile: unlimited is above {max}, the most that the daemon of this node \
-             may give"
+            "ulimit nofile: unlimited exceeds {max}, the maximum that the daemon on this node \
+             can grant"
         );
         assert_eq!(request(RLIM_INFINITY), Err(expected));
     }

@@ -1,8 +1,8 @@
-//! Local volumes. Each has a folder `<root>/volumes/<name>` with its content in `_data` and its record beside it.
+//! Local volumes. Each volume has a directory `<root>/volumes/<name>` that contains its record and its data in `_data`.
 //!
-//! A volume with options has its content elsewhere (`device`), which is mounted as long as containers use the volume. The store
-//! keeps the users of each volume and removes no volume in use. The shim fills an empty volume from the image
-//! (`shim::setup::copy_up`).
+//! A volume with driver options uses external storage (`device`), which is mounted while containers use the volume. The
+//! store tracks these containers and never removes a volume that is in use. The shim populates empty volumes from the
+//! image (`shim::setup::copy_up`).
 
 mod device;
 mod record;
@@ -21,35 +21,35 @@ use self::device::Device;
 use crate::disk_usage::{scan_permit, size_of};
 use crate::{EngineError, removal};
 
-/// The longest name of a volume, which is the limit for file names.
+/// Maximum length of a volume name, which is the file name limit.
 const MAX_NAME_LEN: usize = 255;
-/// The folder with a volume's content, or the mount point for it.
+/// Name of a volume's data directory or mount point.
 pub(crate) const DATA: &str = "_data";
-/// Events that are kept for a slow listener.
+/// Number of events buffered for a slow subscriber.
 const EVENT_BUFFER_SIZE: usize = 256;
-/// The prefix of folders with volumes that are being removed. No name of a volume begins with it.
+/// Directory name prefix for volumes that are being removed. It is not valid in a volume name.
 const TRASH_PREFIX: &str = ".removed-";
 
-/// The volumes of an engine. Clones share them.
+/// Volume store of an engine. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct VolumeStore {
     root: PathBuf,
-    /// The ids of the containers that use each volume.
+    /// IDs of the containers that use each volume.
     users: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
-    /// A lock for each volume, which is held while the volume is created, removed, mounted or unmounted. This may take long, so
+    /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These operations can be slow, so
     /// `users` is never locked first.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
     events: broadcast::Sender<(VolumeAction, String)>,
 }
 
-/// What happened to a volume.
+/// Type of a volume event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeAction {
     Create,
     Destroy,
 }
 
-/// The source of a mount for a volume.
+/// Mount source of a volume.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MountSource {
     pub path: PathBuf,
@@ -64,36 +64,36 @@ pub(crate) struct MountSource {
 pub struct Volume {
     pub name: String,
     pub labels: BTreeMap<String, String>,
-    /// The options `type`, `o` and `device`. Empty if the volume has its own content.
+    /// Driver options `type`, `o` and `device`. Empty if the data is stored in the volume's directory.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
-    /// Nanoseconds since 1970.
+    /// Creation time in nanoseconds since the Unix epoch.
     pub created_at: u64,
-    /// Whether the volume was created for one container, because of an image's `VOLUME` or a mount without a name.
+    /// Whether the volume was created for an image's `VOLUME` or for an unnamed mount.
     pub anonymous: bool,
-    /// The folder with the content.
+    /// Data directory.
     #[serde(skip)]
     pub mountpoint: PathBuf,
 }
 
 impl VolumeStore {
-    /// Opens the volumes in `root`. Blocks on the disk.
+    /// Opens the volume store at `root`. Performs blocking I/O.
     pub(crate) fn open(root: PathBuf) -> Result<Self, EngineError> {
-        fs::create_dir_all(&root).map_err(EngineError::io("make volume directory"))?;
+        fs::create_dir_all(&root).map_err(EngineError::io("create volume directory"))?;
         // The kernel lists mount points by their canonical paths.
-        let root = fs::canonicalize(&root).map_err(EngineError::io("find volume directory"))?;
+        let root = fs::canonicalize(&root).map_err(EngineError::io("resolve volume directory"))?;
         record::recover(&root).map_err(EngineError::io("list volumes"))?;
         finish_removals(&root).map_err(EngineError::io("list volumes"))?;
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
         Ok(Self { root, users: Arc::default(), locks: Arc::default(), events })
     }
 
-    /// What happens to volumes from now on, with their names.
+    /// Subscribes to volume events. Each event includes the volume name.
     pub fn events(&self) -> broadcast::Receiver<(VolumeAction, String)> {
         self.events.subscribe()
     }
 
-    /// Fails only while nobody listens.
+    /// Sends an event. The send only fails if there are no subscribers.
     fn emit(&self, action: VolumeAction, name: &str) {
         let _ = self.events.send((action, name.to_owned()));
     }
@@ -108,19 +108,21 @@ impl VolumeStore {
     ) -> Result<Volume, EngineError> {
         let invalid = |reason: String| EngineError::InvalidVolume { name: name.to_owned(), reason };
         if !matches!(driver, "" | "local") {
-            return Err(invalid(format!("volume driver {driver} is not built, only local is")));
+            return Err(invalid(format!(
+                "volume driver {driver} is not supported; supported drivers: local"
+            )));
         }
         let (store, name) = (self.clone(), name.to_owned());
         blocking(move || store.ensure(&name, labels, options, false)).await
     }
 
-    /// One volume.
+    /// Returns the volume named `name`.
     pub async fn get(&self, name: &str) -> Result<Volume, EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
         blocking(move || store.load(&name)).await
     }
 
-    /// All volumes by name.
+    /// Returns all volumes, sorted by name.
     pub async fn list(&self) -> Result<Vec<Volume>, EngineError> {
         let store = self.clone();
         blocking(move || {
@@ -134,7 +136,7 @@ impl VolumeStore {
         .await
     }
 
-    /// Removes a volume and its content. Fails while a container uses it.
+    /// Removes a volume and its data. Fails if a container is using it.
     pub async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
         blocking(move || store.remove_blocking(&name)).await
@@ -143,21 +145,21 @@ impl VolumeStore {
     pub(crate) fn remove_blocking(&self, name: &str) -> Result<(), EngineError> {
         let context = || EngineError::io(format!("remove volume {name}"));
         let trash = {
-            // A container that needs this volume meanwhile waits and gets a new one.
+            // A container that requests this volume concurrently waits for the lock and gets a new volume.
             let lock = self.volume_lock(name);
             let _guard = lock.lock();
             let volume = self.load(name)?;
             if let Some(container) = self.users(name).into_iter().next() {
                 return Err(EngineError::VolumeInUse { volume: name.to_owned(), container });
             }
-            // The mounted file system does not belong to the volume and must not be removed.
+            // The mounted filesystem is external to the volume and must not be deleted.
             device::unmount(&volume.mountpoint)
                 .map_err(EngineError::io(format!("unmount volume {name}")))?;
             if !volume.options.is_empty() && volume.mountpoint.exists() {
-                // The mount point should be empty. If it is not, this fails and deletes nothing.
+                // The mount point should be empty. Otherwise this fails without deleting any data.
                 fs::remove_dir(&volume.mountpoint).map_err(context())?;
             }
-            // The folder is renamed first, so that a crash leaves no partial volume.
+            // Rename the directory first, so that a crash cannot leave a partial volume.
             let create_trash =
                 || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
             let trash = swarm_disk::with_reserve(&self.root, create_trash).map_err(context())?;
@@ -169,25 +171,26 @@ impl VolumeStore {
         removal::remove(&trash.keep()).map_err(context())
     }
 
-    /// The disk space that the volume uses, in bytes.
+    /// Returns the volume's disk usage in bytes.
     pub async fn size(&self, name: &str) -> Result<u64, EngineError> {
         let content = self.get(name).await?.mountpoint;
         let permit = scan_permit().await;
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            size_of(&content).map_err(EngineError::io("measure a volume"))
+            size_of(&content).map_err(EngineError::io("compute volume size"))
         })
         .await
     }
 
-    /// Names of the containers that have the volume.
+    /// Returns the containers that use the volume.
     pub fn users(&self, name: &str) -> Vec<String> {
         self.users.lock().get(name).map(|users| users.iter().cloned().collect()).unwrap_or_default()
     }
 
-    /// Creates a volume unless it exists. If its content is elsewhere, it gets the new options, because this loses nothing. A
-    /// container must acquire the volume first, so that it is not removed meanwhile. Blocks on the disk.
+    /// Creates a volume if it does not exist. An existing volume with external storage is updated with the new options,
+    /// because no data is lost. A container must acquire the volume first to prevent concurrent removal. Performs
+    /// blocking I/O.
     pub(crate) fn ensure(
         &self,
         name: &str,
@@ -211,9 +214,8 @@ impl VolumeStore {
             }
             Some(existing) if existing.options.is_empty() => {
                 return Err(invalid(
-                    "it exists on this node with content of its own, and has other options now: \
-                     remove it with \
-                     'volume rm', or give this one another name"
+                    "volume already exists on this node with local data and different options: \
+                     remove it with 'volume rm' or use another name"
                         .into(),
                 ));
             }
@@ -231,22 +233,22 @@ impl VolumeStore {
                 mountpoint: self.root.join(name).join(DATA),
             },
         };
-        self.write(&volume).map_err(EngineError::io(format!("make volume {name}")))?;
+        self.write(&volume).map_err(EngineError::io(format!("create volume {name}")))?;
         if is_new {
             self.emit(VolumeAction::Create, name);
         }
         Ok(volume)
     }
 
-    /// Writes the record of a volume. A file system that was mounted with other options is unmounted.
+    /// Writes the volume record and unmounts any filesystem that was mounted with the previous options.
     fn write(&self, volume: &Volume) -> std::io::Result<()> {
         fs::create_dir_all(&volume.mountpoint)?;
         device::unmount(&volume.mountpoint)?;
         record::write(&self.root.join(&volume.name), volume)
     }
 
-    /// Mounts the volume's content if necessary, and returns its source. The caller must have acquired the volume. Blocks, for a
-    /// network file system until its server answers or the kernel gives up.
+    /// Mounts the volume if necessary and returns its mount source. The caller must have acquired the volume. For a
+    /// network filesystem, this blocks until the server responds or the kernel times out.
     pub(crate) fn mount_source(&self, volume: &Volume) -> Result<MountSource, EngineError> {
         let mount_error = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
         let local = MountSource {
@@ -276,7 +278,7 @@ impl VolumeStore {
         }
     }
 
-    /// The lock of this volume.
+    /// Returns the lock for a volume.
     fn volume_lock(&self, name: &str) -> Arc<Mutex<()>> {
         let mut locks = self.locks.lock();
         // Unused locks are dropped and created again when needed.
@@ -297,7 +299,7 @@ impl VolumeStore {
         self.users.lock().entry(name.to_owned()).or_default().insert(container.to_owned());
     }
 
-    /// Removes a container from the users of all volumes, and unmounts volumes that have no users any more.
+    /// Releases all volumes of a container, and unmounts volumes that are no longer in use.
     pub(crate) async fn release(&self, container: &str) {
         let mut unused = Vec::new();
         self.users.lock().retain(|name, users| {
@@ -313,14 +315,14 @@ impl VolumeStore {
         let unmount =
             blocking(move || unused.iter().try_for_each(|name| store.unmount_unused(name)));
         if let Err(error) = unmount.await {
-            tracing::warn!(container, %error, "could not unmount an unused volume");
+            tracing::warn!(container, %error, "failed to unmount unused volume");
         }
     }
 
     fn unmount_unused(&self, name: &str) -> Result<(), EngineError> {
         let lock = self.volume_lock(name);
         let _guard = lock.lock();
-        // Another container may have acquired the volume meanwhile.
+        // Another container may have acquired the volume in the meantime.
         if !self.users(name).is_empty() {
             return Ok(());
         }
@@ -329,7 +331,7 @@ impl VolumeStore {
     }
 }
 
-/// Finishes removals that a crash interrupted. A thread does this, because it may take long.
+/// Completes removals that were interrupted by a crash. Runs in a background thread because it can be slow.
 fn finish_removals(root: &Path) -> std::io::Result<()> {
     let entries = fs::read_dir(root)?.collect::<Result<Vec<_>, _>>()?;
     let is_trash = |entry: &fs::DirEntry| {
@@ -342,14 +344,14 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
     std::thread::Builder::new().name("removals".to_owned()).spawn(move || {
         for trash in dirs {
             if let Err(error) = removal::remove(&trash) {
-                tracing::warn!(%error, "could not remove {}", trash.display());
+                tracing::warn!(%error, "failed to remove {}", trash.display());
             }
         }
     })?;
     Ok(())
 }
 
-/// Fails if this cannot be the name of a volume.
+/// Validates a volume name.
 pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     let mut chars = name.chars();
     let first = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
@@ -357,7 +359,8 @@ pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     if first && rest && name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
-    let reason = "names are [a-zA-Z0-9][a-zA-Z0-9_.-]*, at most 255 long".to_owned();
+    let reason =
+        "name must match [a-zA-Z0-9][a-zA-Z0-9_.-]* and be at most 255 characters long".to_owned();
     Err(EngineError::InvalidVolume { name: name.to_owned(), reason })
 }
 
@@ -366,7 +369,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, EngineError> {
     tokio::task::spawn_blocking(f)
         .await
-        .unwrap_or_else(|e| Err(EngineError::io("volume work")(std::io::Error::other(e))))
+        .unwrap_or_else(|e| Err(EngineError::io("run volume operation")(std::io::Error::other(e))))
 }
 
 #[cfg(test)]
@@ -436,7 +439,7 @@ mod tests {
             ("empty", |file| fs::write(file, "").unwrap()),
             ("truncated", |file| fs::write(file, r#"{"name":"tr"#).unwrap()),
             ("missing", |file| fs::remove_file(file).unwrap()),
-            ("sound", |_| ()),
+            ("intact", |_| ()),
         ];
         for (name, corrupt) in cases {
             let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
@@ -447,7 +450,7 @@ mod tests {
         for (name, _) in cases {
             let volume = store.ensure(name, labels(), BTreeMap::new(), false).unwrap();
             assert_eq!(fs::read_to_string(volume.mountpoint.join("file")).unwrap(), "kept");
-            assert_eq!(volume.labels.is_empty(), name != "sound");
+            assert_eq!(volume.labels.is_empty(), name != "intact");
             store.remove_blocking(name).unwrap();
         }
     }

@@ -1,5 +1,5 @@
-//! The lab's cgroup. It contains the containers of the lab's hosts, and all processes of the lab are found by it. With cgroups
-//! v1 the daemon is in one hierarchy, and its containers may be in all.
+//! Manages the lab cgroup, which holds the hosts' containers and is used to find all processes in the lab. On cgroup v1,
+//! the daemon joins a single hierarchy, but its containers may appear in all of them.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,29 +10,29 @@ use nix::unistd::Pid;
 use crate::error::LabError;
 use crate::process::wait_until;
 
-/// Where hierarchies are mounted.
+/// Mount point of the cgroup hierarchies.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// The parent of all labs' cgroups in every hierarchy.
+/// Parent cgroup of all labs, in every hierarchy.
 pub(crate) const PARENT: &str = "swarm-lab";
 
-/// How long a cgroup may be busy after its last process was killed.
+/// Timeout for a cgroup to become removable after its last process is killed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes the cgroup with this relative path, and returns the file by which a process joins it. None if cgroups are not mounted
-/// or not writable: containers do not work then either.
+/// Creates the cgroup at the relative `path` and returns its `cgroup.procs` file. Returns `None` if cgroups are not
+/// mounted or not writable, in which case containers cannot run either.
 pub(crate) fn create(path: &str) -> Option<PathBuf> {
     let dir = tracking_root()?.join(path);
     match std::fs::create_dir_all(&dir) {
         Ok(()) => Some(dir.join("cgroup.procs")),
         Err(error) => {
-            tracing::debug!(dir = %dir.display(), %error, "the lab has no cgroup");
+            tracing::debug!(dir = %dir.display(), %error, "failed to create lab cgroup");
             None
         }
     }
 }
 
-/// The unified hierarchy, if there is one. Processes do not leave it by accident.
+/// Returns the hierarchy used for process tracking. Prefers the unified hierarchy, which processes do not leave accidentally.
 fn tracking_root() -> Option<PathBuf> {
     let mount = Path::new(CGROUP_ROOT);
     if mount.join("cgroup.controllers").exists() {
@@ -44,8 +44,8 @@ fn tracking_root() -> Option<PathBuf> {
         .find(|root| root.join("cgroup.procs").exists())
 }
 
-/// Removes the cgroup and all below it from every hierarchy, and the parent of all labs if that is empty then. Kills the
-/// processes that are still in it, such as those of a container that was just being made. Returns what could not be removed.
+/// Recursively removes the cgroup from every hierarchy, along with the shared parent if it becomes empty. Kills any
+/// remaining processes, such as a container that was still being created. Returns an error message for each failure.
 pub(crate) fn remove(path: &str) -> Vec<String> {
     let mut failures = Vec::new();
     for root in hierarchies() {
@@ -61,7 +61,7 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
         if !removed && let Err(error) = last_result {
             failures.push(error.to_string());
         }
-        // This fails if there are other labs.
+        // Fails if other labs exist.
         let _ = std::fs::remove_dir(root.join(PARENT));
     }
     failures
@@ -78,7 +78,7 @@ fn hierarchies() -> Vec<PathBuf> {
 fn kill_members(dir: &Path) {
     let members = std::fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 0) {
-        // This fails if the process has just ended.
+        // Fails if the process has already exited.
         let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
@@ -93,7 +93,7 @@ fn remove_tree(dir: &Path) -> Result<(), LabError> {
     kill_members(dir);
     match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(LabError::on_path("remove the cgroup", dir)(error))
+            Err(LabError::on_path("remove cgroup", dir)(error))
         }
         _ => Ok(()),
     }
@@ -109,7 +109,7 @@ mod tests {
     fn remove_kills_remaining_processes() {
         let path = format!("{PARENT}/test-{}", std::process::id());
         let Some(procs_file) = create(&path) else {
-            println!("skipped: cgroups are not writable here");
+            println!("skipped: cgroups are not writable");
             return;
         };
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();

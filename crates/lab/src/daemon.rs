@@ -1,5 +1,5 @@
-//! The `swarmd` of one host. It runs in the host's namespaces and in the lab's cgroup, and keeps running when the command that
-//! started it ends.
+//! Manages the `swarmd` process on a host. The daemon runs in the host's namespaces and the lab cgroup, and outlives the
+//! command that started it.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::PermissionsExt;
@@ -18,35 +18,35 @@ use crate::process::{self, wait_until};
 use crate::record::{HostRecord, Record};
 use crate::tool::spawn_error;
 
-/// The port by which nodes of a cluster reach each other.
+/// Cluster management port.
 const PORT: u16 = 2377;
 
-/// How long a daemon may take to start, to end after SIGTERM, and to end after SIGKILL.
+/// Timeouts for daemon startup, exit after SIGTERM, and exit after SIGKILL.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Lines of the log that an error shows.
+/// Number of log lines included in an error.
 const TAIL_LINES: usize = 8;
 
-/// How much of the end of the log is read for these lines, in bytes.
+/// Number of bytes read from the end of the log.
 const TAIL_BYTES: usize = 8192;
 
-/// A shell script that joins the cgroup, if there is one, writes its process id to a file and becomes the daemon.
+/// Launcher script: joins the cgroup (if any), writes the PID file, and execs the daemon.
 const LAUNCH_SCRIPT: &str = r#"[ -z "$1" ] || echo $$ > "$1"
 echo $$ > "$2.new" && mv "$2.new" "$2"
 shift 2
 exec "$@"
 "#;
 
-/// Refuses a daemon that cannot be executed, or whose socket could not be reached.
+/// Validates that the daemon binary is executable and that the control socket paths are not too long.
 pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError> {
     let path = &record.swarmd;
     let usable =
         fs::metadata(path).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
     if !usable || !path.is_absolute() {
         return Err(LabError::Invalid(format!(
-            "{} is not the absolute path of an executable swarmd",
+            "invalid swarmd path {}: expected an absolute path to an executable",
             path.display()
         )));
     }
@@ -55,8 +55,8 @@ pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError>
         let length = socket.as_os_str().len();
         if length > MAX_SOCKET_PATH {
             return Err(LabError::Invalid(format!(
-                "the path of the control socket {} has {length} bytes, at most {MAX_SOCKET_PATH} work: \
-                 choose a shorter folder or name for the lab",
+                "control socket path {} is too long ({length} bytes, maximum \
+                 {MAX_SOCKET_PATH}): use a shorter lab name or root directory",
                 socket.display()
             )));
         }
@@ -64,7 +64,7 @@ pub(crate) fn validate(record: &Record, layout: &Layout) -> Result<(), LabError>
     Ok(())
 }
 
-/// The running daemon's process id.
+/// Returns the PID of the daemon if it is running.
 pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
     let pid = fs::read_to_string(layout.pid_file(host)).ok()?.trim().parse().ok()?;
     let pin = layout.pin(host, "mount");
@@ -73,7 +73,7 @@ pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
     (in_host_namespace && process::is_alive(pid)).then_some(pid)
 }
 
-/// Starts the daemon, which must not run yet. Returns its process id as soon as it has one. The daemon may still fail: see
+/// Starts the daemon, which must not already be running, and returns its PID. Startup may still fail afterward; see
 /// [`wait_ready`].
 pub(crate) fn start(layout: &Layout, record: &Record, host: &HostRecord) -> Result<i32, LabError> {
     let name = host.name.as_str();
@@ -136,13 +136,13 @@ pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Resu
         (true, _) => Ok(()),
         (false, true) => Err(exit_error(layout, host)),
         (false, false) => Err(LabError::Timeout {
-            description: format!("swarmd of host {host} did not open {}", socket.display()),
+            description: format!("swarmd on host {host} did not open {}", socket.display()),
             seconds: timeout.as_secs(),
         }),
     }
 }
 
-/// Sends the daemon a signal, if it runs, and waits until it has ended.
+/// Sends `signal` to the daemon, if it is running, and waits for it to exit.
 pub(crate) fn terminate(layout: &Layout, host: &str, signal: Signal) -> Result<(), LabError> {
     let Some(pid) = running_pid(layout, host) else { return Ok(()) };
     let timeout = if signal == Signal::SIGKILL { KILL_TIMEOUT } else { STOP_TIMEOUT };
@@ -151,7 +151,7 @@ pub(crate) fn terminate(layout: &Layout, host: &str, signal: Signal) -> Result<(
         return remove_if_exists(&layout.pid_file(host));
     }
     Err(LabError::Timeout {
-        description: format!("swarmd of host {host} (pid {pid}) did not end after {signal}"),
+        description: format!("swarmd on host {host} (pid {pid}) did not exit after {signal}"),
         seconds: timeout.as_secs(),
     })
 }

@@ -1,8 +1,8 @@
-//! The network, mount and UTS namespaces of one host. They are pinned to files, so that a restarted daemon finds the mounts of
-//! its containers again.
+//! Network, mount and UTS namespaces of a host. The namespaces are pinned to files so that container mounts survive a
+//! daemon restart.
 //!
-//! A host has the files of the machine, except for a `/run`, a hostname and a name resolution of its own. It reaches only the
-//! lab's network, not the internet.
+//! A host shares the machine's filesystem but has its own `/run`, hostname and resolver configuration. Hosts are
+//! connected only to the lab network and have no internet access.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -19,11 +19,11 @@ use crate::process::{ProcessFilter, kill_matching};
 use crate::record::HostRecord;
 use crate::tool::run;
 
-/// How long killed processes of an incomplete host may take to end.
+/// Timeout for killing the processes of a partially created host.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A shell script that sets up a host from inside of its namespaces. It unmounts copies of the pins of other hosts, which would
-/// keep their namespaces alive. With `-n`, `mount` writes no files to the machine's `/run`.
+/// Setup script, run inside the host's namespaces. Unmounts inherited copies of other hosts' pins, which would keep
+/// their namespaces alive. `mount -n` avoids writing to the machine's `/run`.
 const SETUP_SCRIPT: &str = r#"set -e
 mount -n -t tmpfs -o mode=755 lab-run /run
 umount -n -l -a -t nsfs 2>/dev/null || true
@@ -35,16 +35,16 @@ done
 echo "$1" > /proc/sys/kernel/hostname
 "#;
 
-/// A host has no name server, so that lookups fail at once.
-const RESOLV_CONF: &str = "# a lab's host has no name server\n";
+/// Hosts have no name server, so that lookups fail immediately.
+const RESOLV_CONF: &str = "# lab hosts have no name server\n";
 
-/// Whether the host's namespaces exist and are set up.
+/// Returns whether the host's namespaces exist and are configured.
 pub(crate) fn is_up(layout: &Layout, host: &str) -> bool {
     NAMESPACES.iter().all(|kind| is_pin(&layout.pin(host, kind)))
         && layout.ready_marker(host).exists()
 }
 
-/// Writes the host's own files. This is repeated when hosts are added, for their names.
+/// Writes the per-host configuration files. Called again when hosts are added, to update `/etc/hosts`.
 pub(crate) fn write_files(
     layout: &Layout,
     host: &HostRecord,
@@ -67,7 +67,7 @@ pub(crate) fn write_files(
     Ok(())
 }
 
-/// Makes and sets up the host's namespaces. Removes those of an incomplete attempt first.
+/// Creates and configures the host's namespaces, after cleaning up any previous incomplete attempt.
 pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
     cleanup(layout, host)?;
     let mut unshare = Command::new("unshare");
@@ -82,7 +82,7 @@ pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
     run(&mut setup, "").map(drop)
 }
 
-/// Notes that the host is complete.
+/// Marks the host as fully configured.
 pub(crate) fn mark_ready(layout: &Layout, host: &str) -> Result<(), LabError> {
     let marker = layout.ready_marker(host);
     File::create(&marker).map(drop).map_err(LabError::on_path("create", &marker))
@@ -101,7 +101,7 @@ fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
     Ok(())
 }
 
-/// A command that runs in the namespaces of the host. The program and its arguments must be added.
+/// Returns a command that runs in the host's namespaces. The caller appends the executable and its arguments.
 pub(crate) fn enter(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
@@ -114,7 +114,7 @@ fn pin_argument(layout: &Layout, host: &str, kind: &str) -> OsString {
     argument
 }
 
-/// Runs `work` on a thread of its own in the network namespace that `pin` holds.
+/// Runs `f` on a new thread in the network namespace pinned at `pin`.
 pub(crate) fn in_network<T: Send>(pin: &Path, f: impl FnOnce() -> T + Send) -> Result<T, LabError> {
     let namespace = File::open(pin).map_err(LabError::on_path("open", pin))?;
     std::thread::scope(|scope| {

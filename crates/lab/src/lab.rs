@@ -1,4 +1,4 @@
-//! The operations on one lab. Those that change something lock the lab, so that several processes do not disturb each other.
+//! Operations on a single lab. Mutating operations lock the lab, so multiple processes can use it concurrently.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -22,29 +22,29 @@ use crate::removal;
 use crate::subnet;
 use crate::tool::spawn_error;
 
-/// Whether a host's daemon runs.
+/// State of a host's daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostState {
-    /// It runs with this process id.
+    /// The daemon is running with the given PID.
     Running(i32),
-    /// The host is up, but its daemon does not run.
+    /// The host is up, but the daemon is not running.
     Stopped,
-    /// The host has no namespaces, for example after a restart of the machine.
+    /// The host's namespaces do not exist, for example after a reboot.
     Down,
 }
 
-/// One host as it is now.
+/// Current status of a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostStatus {
     /// Name, role and address.
     pub host: HostRecord,
-    /// Whether its daemon runs.
+    /// Daemon state.
     pub state: HostState,
-    /// Whether its link is down.
+    /// Whether the host's link is down.
     pub cut: bool,
 }
 
-/// A handle of a lab. It has no open files.
+/// Handle to a lab. Holds no open files.
 #[derive(Debug, Clone)]
 pub struct Lab {
     layout: Layout,
@@ -56,32 +56,32 @@ impl Lab {
         Self { layout, record }
     }
 
-    /// The lab's name.
+    /// Returns the lab name.
     pub fn name(&self) -> &str {
         &self.record.name
     }
 
-    /// The lab's folder with all its files.
+    /// Returns the directory that contains the lab's files.
     pub fn dir(&self) -> &Path {
         &self.layout.dir
     }
 
-    /// The network all hosts are in.
+    /// Returns the subnet shared by all hosts.
     pub fn subnet(&self) -> Ipv4Net {
         self.record.subnet
     }
 
-    /// The address of this machine on that network, to be reached from the hosts.
+    /// Returns the machine's address on the lab subnet, which is reachable from the hosts.
     pub fn machine_address(&self) -> Ipv4Addr {
         subnet::machine(&self.record.subnet)
     }
 
-    /// All hosts as recorded, in the order they were added.
+    /// Returns the configured hosts in creation order.
     pub fn nodes(&self) -> &[HostRecord] {
         &self.record.hosts
     }
 
-    /// All hosts as they are now.
+    /// Returns the current status of all hosts.
     pub fn status(&self) -> Result<Vec<HostStatus>, LabError> {
         let connected = if mounts::is_pin(&self.layout.switch_pin()) {
             network::connected(&self.layout)?
@@ -104,22 +104,22 @@ impl Lab {
         }
     }
 
-    /// The control socket of a host's daemon, on this machine.
+    /// Returns the path to a host's control socket, as accessible from the machine.
     pub fn socket(&self, host: &str) -> Result<PathBuf, LabError> {
         Ok(self.layout.socket(&self.record.host(host)?.name))
     }
 
-    /// The value of `SWARM_HOST` that means this host: `unix:///…`.
+    /// Returns the `SWARM_HOST` value (`unix:///…`) for a host.
     pub fn env(&self, host: &str) -> Result<String, LabError> {
         Ok(format!("unix://{}", self.socket(host)?.display()))
     }
 
-    /// The log of a host's daemon.
+    /// Returns the path to a host's daemon log.
     pub fn log(&self, host: &str) -> Result<PathBuf, LabError> {
         Ok(self.layout.log(&self.record.host(host)?.name))
     }
 
-    /// Locks the lab for whoever makes a cluster of its hosts, by `init` and `join`. Other operations are still possible.
+    /// Acquires the lock that serializes cluster formation (`init` and `join`). Does not block other lab operations.
     pub fn lock_formation(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
         let path = self.layout.dir.join("forming.lock");
         File::create(&path).map_err(LabError::on_path("create", &path))?;
@@ -127,13 +127,13 @@ impl Lab {
         lock::acquire(&path, on_wait)?.ok_or_else(|| self.not_found())
     }
 
-    /// Makes missing hosts and starts daemons that do not run, for example after a restart of the machine.
+    /// Creates missing hosts and starts stopped daemons, for example after a reboot.
     pub fn up(&self, progress: Progress<'_>) -> Result<(), LabError> {
         let _guard = self.lock(progress)?;
         self.create_missing(progress)
     }
 
-    /// Like [`Lab::raise`], for a lab that is locked already.
+    /// Like [`Lab::up`], but the caller must already hold the lab lock.
     pub(crate) fn create_missing(&self, progress: Progress<'_>) -> Result<(), LabError> {
         daemon::validate(&self.record, &self.layout)?;
         create_network(&self.layout, &self.record)?;
@@ -163,19 +163,19 @@ impl Lab {
         }
     }
 
-    /// Starts a host's daemon, unless it runs. Returns its process id.
+    /// Starts a host's daemon if it is not running, and returns its PID.
     pub fn start(&self, host: &str) -> Result<i32, LabError> {
         let (record, _guard) = self.lock_host(host)?;
         self.start_locked(record)
     }
 
-    /// Ends a host's daemon with SIGTERM and waits until it is gone. Containers stay.
+    /// Sends SIGTERM to a host's daemon and waits for it to exit. Containers keep running.
     pub fn stop(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         daemon::terminate(&self.layout, &record.name, Signal::SIGTERM)
     }
 
-    /// Ends a host's daemon with SIGKILL, and nothing else on it.
+    /// Sends SIGKILL to a host's daemon. Other processes on the host are not affected.
     pub fn kill(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         daemon::terminate(&self.layout, &record.name, Signal::SIGKILL)
@@ -186,19 +186,19 @@ impl Lab {
         daemon::wait_ready(&self.layout, &self.record.host(host)?.name, timeout)
     }
 
-    /// Gives a host another address in the lab's network. Its daemon uses the new address after its next start.
+    /// Assigns a new address in the lab subnet to a host. Takes effect for the daemon on its next start.
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
         let guard = self.lock_host(host)?.1;
         let net = self.record.subnet;
         let hosts = subnet::hosts(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
         if let Some(owner) = owner {
-            let message = format!("{address} is the address of host {}", owner.name);
+            let message = format!("address {address} is already in use by host {}", owner.name);
             return Err(LabError::Invalid(message));
         }
         if !hosts.contains(&address) {
             let message = format!(
-                "{address} is no address for a host: want {} to {}",
+                "invalid host address {address}: expected {} to {}",
                 hosts.start(),
                 hosts.end()
             );
@@ -218,21 +218,21 @@ impl Lab {
         Ok(())
     }
 
-    /// Sets a host's link down. Its control socket still works.
+    /// Disables a host's network link. The control socket remains accessible.
     pub fn cut(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         network::set_link_up(&self.layout, &record.name, false)
     }
 
-    /// Sets a host's link up again. A partition remains.
+    /// Re-enables a host's network link. Does not remove partitions.
     pub fn heal(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
         network::set_link_up(&self.layout, &record.name, true)?;
         network::wait_forwarding(&self.layout)
     }
 
-    /// Partitions the network: only hosts of the same group reach each other. Hosts in no group form another one. This replaces
-    /// an earlier partition. The machine itself still reaches every host.
+    /// Partitions the network so that hosts can only reach members of the same group. Unlisted hosts form an additional
+    /// group. Replaces any existing partition. All hosts remain reachable from the machine.
     pub fn partition(&self, groups: &[Vec<String>]) -> Result<(), LabError> {
         let groups = self.complete_groups(groups)?;
         let _guard = self.lock_network()?;
@@ -244,7 +244,9 @@ impl Lab {
         for name in groups.iter().flatten() {
             let host = self.record.host(name)?.name.as_str();
             if listed.contains(&host) {
-                return Err(LabError::Invalid(format!("host {host} is in the partition twice")));
+                return Err(LabError::Invalid(format!(
+                    "host {host} is listed more than once in the partition"
+                )));
             }
             listed.push(host);
         }
@@ -254,12 +256,14 @@ impl Lab {
         groups.push(unlisted);
         groups.retain(|group| !group.is_empty());
         if groups.len() < 2 {
-            return Err(LabError::Invalid("a partition needs at least two groups of hosts".into()));
+            return Err(LabError::Invalid(
+                "a partition requires at least two groups of hosts".into(),
+            ));
         }
         Ok(groups)
     }
 
-    /// Ends a partition and puts every cable back.
+    /// Removes any partition and re-enables all links.
     pub fn heal_all(&self) -> Result<(), LabError> {
         let _guard = self.lock_network()?;
         network::set_partition(&self.layout, &[])?;
@@ -269,7 +273,7 @@ impl Lab {
         network::wait_forwarding(&self.layout)
     }
 
-    /// A command that will run `program` inside a host, to be given arguments and streams.
+    /// Returns a command that runs `executable` on a host. The caller configures arguments and I/O.
     pub fn command(&self, host: &str, executable: &str) -> Result<Command, LabError> {
         let host = self.record.host(host)?;
         self.require_up(host)?;
@@ -278,17 +282,16 @@ impl Lab {
         Ok(command)
     }
 
-    /// Runs a command inside a host to its end and returns its output and status.
+    /// Runs a command on a host and returns its output and exit status.
     pub fn exec(&self, host: &str, argv: &[&str]) -> Result<Output, LabError> {
         let [executable, arguments @ ..] = argv else {
-            return Err(LabError::Invalid("there is no command to run".into()));
+            return Err(LabError::Invalid("no command specified".into()));
         };
         let mut command = self.command(host, executable)?;
         command.args(arguments).output().map_err(|error| spawn_error(&command, error))
     }
 
-    /// Runs `work` on a thread of its own that is in a host's network: sockets made there are the
-    /// host's.
+    /// Runs `f` on a new thread in a host's network namespace. Sockets created by `f` belong to that host.
     pub fn in_network<T: Send>(
         &self,
         host: &str,
@@ -299,11 +302,11 @@ impl Lab {
         host::in_network(&self.layout.pin(&host.name, "net"), f)
     }
 
-    /// Removes the lab and all it made. Afterwards this handle is of no use.
+    /// Removes the lab and all of its resources, invalidating this handle.
     pub fn down(&self, progress: Progress<'_>) -> Result<(), LabError> {
         let _guard = self.lock(progress)?;
         removal::remove(&self.layout, &self.record.name, progress)?;
-        // This removes the root after the last lab, and fails if there are others.
+        // Remove the root directory if this was the last lab; fails otherwise.
         if let Some(root) = self.layout.dir.parent() {
             let _ = std::fs::remove_dir(root);
         }
@@ -336,19 +339,19 @@ impl Lab {
             return Ok(());
         }
         Err(LabError::Invalid(format!(
-            "host {} of lab {:?} is not up: bring the lab up again",
+            "host {} in lab {:?} is down: start the lab again",
             host.name, self.record.name
         )))
     }
 }
 
-/// The value of `SWARM_HOST` on the host itself.
+/// Returns the `SWARM_HOST` value for use inside a host.
 fn local_socket_url() -> String {
     format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET)
 }
 
-/// Makes the lab's network, as far as it is missing. Fails if the machine has another route to its addresses now, as the
-/// cluster cannot change them.
+/// Creates any missing parts of the lab network. Fails if the subnet now overlaps a route on the machine, because the
+/// cluster cannot change its addresses.
 pub(crate) fn create_network(layout: &Layout, record: &Record) -> Result<(), LabError> {
     let pins = layout.pins();
     std::fs::create_dir_all(&pins).map_err(LabError::on_path("create", &pins))?;
@@ -358,7 +361,8 @@ pub(crate) fn create_network(layout: &Layout, record: &Record) -> Result<(), Lab
         let routes = network::routes()?;
         if let Some(other) = routes.iter().find(|net| subnet::overlaps(net, &record.subnet)) {
             return Err(LabError::Invalid(format!(
-                "lab {:?} has the addresses {}, which this machine now routes elsewhere ({other})",
+                "lab {:?} uses subnet {}, which overlaps an existing route on this machine \
+                 ({other})",
                 record.name, record.subnet
             )));
         }

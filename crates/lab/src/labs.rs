@@ -1,4 +1,4 @@
-//! All labs of this machine. Each has a folder under a common root.
+//! Manages the labs on this machine. Each lab has a directory under a common root.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,39 +14,39 @@ use crate::record::{RECORD_FILE, Record, validate_name};
 use crate::removal;
 use crate::subnet;
 
-/// The environment variable that names another folder for labs.
+/// Environment variable that overrides the lab root directory.
 pub const ROOT_ENV_VAR: &str = "SWARM_LAB_ROOT";
 
-/// Where labs are kept otherwise.
+/// Default lab root directory.
 const DEFAULT_ROOT: &str = "/var/lib/swarm-lab";
 
-/// Locked while a lab chooses its addresses, which must be unique on the machine, whatever the root. This folder always exists,
-/// so the lock leaves no file behind.
+/// Path locked during subnet allocation, because subnets must be unique across all lab roots. Locking an existing
+/// directory avoids leaving a lock file behind.
 const ADDRESS_LOCK: &str = "/run";
 
-/// The properties of a lab.
+/// Options for creating a lab.
 #[derive(Debug, Clone)]
 pub struct LabOptions {
-    /// 1 to 32 lower-case letters, digits and dashes.
+    /// Lab name: 1 to 32 lowercase letters, digits and dashes.
     pub name: String,
-    /// Hosts `m1`, `m2`, … (at most 90).
+    /// Number of managers, named `m1`, `m2`, … (maximum 90).
     pub managers: u8,
-    /// Hosts `w1`, `w2`, … (at most 153).
+    /// Number of workers, named `w1`, `w2`, … (maximum 153).
     pub workers: u8,
-    /// Absolute path of the daemon every host runs.
+    /// Absolute path to the `swarmd` binary.
     pub swarmd: PathBuf,
-    /// Arguments of the daemon after those the lab gives.
+    /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
 }
 
-/// The folder of all labs.
+/// Collection of labs under a root directory.
 #[derive(Debug, Clone)]
 pub struct Labs {
     root: PathBuf,
 }
 
 impl Default for Labs {
-    /// The folder named by [`ROOT_VARIABLE`], or `/var/lib/swarm-lab`.
+    /// Uses the directory specified by [`ROOT_ENV_VAR`], or `/var/lib/swarm-lab` if unset.
     fn default() -> Self {
         let root = std::env::var_os(ROOT_ENV_VAR).map_or(DEFAULT_ROOT.into(), PathBuf::from);
         Self { root }
@@ -54,13 +54,14 @@ impl Default for Labs {
 }
 
 impl Labs {
-    /// Labs in a folder of the caller's.
+    /// Uses `root` as the lab root directory.
     pub fn with_root(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }
 
-    /// Makes a lab, or completes and extends the one with this name. Afterwards every host is up and runs `swarmd`. Several
-    /// processes may call this at once. After a failure it can be repeated, or [`Labs::remove`] removes what was made.
+    /// Creates a lab, or repairs and extends an existing lab with the same name. On success, every host is up and
+    /// running `swarmd`. Safe to call concurrently from multiple processes. After a failure, retry or clean up with
+    /// [`Labs::remove`].
     pub fn create(&self, options: &LabOptions, progress: Progress<'_>) -> Result<Lab, LabError> {
         validate_name(&options.name)?;
         if !nix::unistd::geteuid().is_root() {
@@ -70,12 +71,12 @@ impl Labs {
         let layout = self.layout(&options.name)?;
         if layout.dir.starts_with("/run") || layout.dir.starts_with("/var/run") {
             return Err(LabError::Invalid(format!(
-                "labs cannot be kept in {}: every host has a /run of its own",
+                "invalid lab root {}: must not be under /run, which is private to each host",
                 self.root.display()
             )));
         }
         let guard = loop {
-            // Another command may remove the folder between these two.
+            // Retry if a concurrent command removes the directory before it is locked.
             fs::create_dir_all(&layout.dir).map_err(LabError::on_path("create", &layout.dir))?;
             if let Some(guard) = lock::lock_lab(&layout, &options.name, progress)? {
                 break guard;
@@ -87,8 +88,8 @@ impl Labs {
         Ok(lab)
     }
 
-    /// Writes the record of a new lab, or adds missing hosts to an existing one, before anything else is made. The lab must be
-    /// locked.
+    /// Writes the record for a new lab, or adds hosts to an existing record, before any other resource is created. The
+    /// caller must hold the lab lock.
     fn prepare_record(&self, layout: &Layout, options: &LabOptions) -> Result<Record, LabError> {
         let exists = layout.dir.join(RECORD_FILE).exists();
         let mut record = if exists {
@@ -107,7 +108,7 @@ impl Labs {
         }
         let result = record.grow(options.managers, options.workers);
         if let Err(error) = result.and_then(|()| daemon::validate(&record, layout)) {
-            // The folder is still empty. If this fails, it does no harm.
+            // Best-effort cleanup of the empty directory.
             let _ = fs::remove_dir(&layout.dir);
             return Err(error);
         }
@@ -116,21 +117,23 @@ impl Labs {
         record.subnet = self.free_subnet(layout)?;
         record.grow(options.managers, options.workers)?;
         record.save(&layout.dir)?;
-        // The lock is held until the machine's routes show the subnet.
+        // Hold the lock until the subnet appears in the machine's routing table.
         crate::lab::create_network(layout, &record)?;
         Ok(record)
     }
 
     fn free_subnet(&self, layout: &Layout) -> Result<ipnet::Ipv4Net, LabError> {
         let mut used = network::routes()?;
-        // Labs that are down, for example after a restart of the machine, keep their addresses.
+        // Stopped labs, for example after a reboot, keep their subnets reserved.
         used.extend(self.records()?.into_iter().map(|record| record.subnet));
         subnet::choose(layout.seed(), &used).ok_or_else(|| {
-            LabError::Invalid("every subnet of 198.18.0.0/15 is in use: take a lab down".into())
+            LabError::Invalid(
+                "no free subnet available in 198.18.0.0/15: remove an existing lab".into(),
+            )
         })
     }
 
-    /// Opens an existing lab, in any state.
+    /// Opens an existing lab, regardless of its state.
     pub fn open(&self, name: &str) -> Result<Lab, LabError> {
         validate_name(name)?;
         let not_found = || LabError::NoSuchLab(name.to_owned());
@@ -142,7 +145,7 @@ impl Labs {
         Ok(Lab::new(layout, record))
     }
 
-    /// Names of all labs, including incomplete ones.
+    /// Returns the names of all labs, including incomplete ones.
     pub fn list(&self) -> Result<Vec<String>, LabError> {
         let entries = match fs::read_dir(&self.root) {
             Ok(entries) => entries,
@@ -158,7 +161,7 @@ impl Labs {
         Ok(names)
     }
 
-    /// Removes a lab with its processes, links, namespaces, mounts, cgroups and files. Its record may be damaged.
+    /// Removes a lab and its processes, links, namespaces, mounts, cgroups and files. Works even if the record is corrupt.
     pub fn remove(&self, name: &str, progress: Progress<'_>) -> Result<(), LabError> {
         validate_name(name)?;
         if !nix::unistd::geteuid().is_root() {
@@ -168,14 +171,14 @@ impl Labs {
         let layout = self.layout(name).map_err(|_| not_found())?;
         let _guard = lock::lock_lab(&layout, name, progress)?.ok_or_else(not_found)?;
         removal::remove(&layout, name, progress)?;
-        // This removes the root after the last lab, and fails if there are others.
+        // Remove the root directory if this was the last lab; fails otherwise.
         let _ = fs::remove_dir(&self.root);
         Ok(())
     }
 
     fn records(&self) -> Result<Vec<Record>, LabError> {
         let names = self.list()?;
-        // A lab without a readable record has no addresses.
+        // Labs without a readable record do not reserve a subnet.
         Ok(names.iter().filter_map(|name| Record::load(&self.root.join(name)).ok()).collect())
     }
 

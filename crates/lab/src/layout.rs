@@ -1,5 +1,5 @@
-//! The names of everything that a lab makes: files, pins, sockets, cgroups and links. They follow from the root folder and the
-//! lab's name, so that any process finds them. Pure.
+//! Paths and names of lab resources: files, namespace pins, sockets, cgroups and links. All are derived from the root
+//! directory and the lab name, so any process can locate them. Performs no I/O.
 
 use std::path::{Path, PathBuf};
 
@@ -7,29 +7,28 @@ use crate::cgroup;
 use crate::record::HostRecord;
 use crate::subnet::digest;
 
-/// The folder in which `swarmd` of a host keeps its sockets, as the host sees it. The path is short, because paths of sockets
-/// have at most 107 bytes.
+/// Runtime directory of `swarmd` inside a host. Kept short because socket paths are limited to 107 bytes.
 pub(crate) const HOST_RUN_DIR: &str = "/run/swarmd";
 
-/// The control socket in that folder.
+/// File name of the control socket.
 pub(crate) const SOCKET: &str = "swarmd.sock";
 
-/// A host's namespaces; the names are those of `nsenter` and `/proc/PID/ns` but for mount.
+/// Namespace types of a host, named as in `nsenter`. The names match `/proc/PID/ns` except for `mount`.
 pub(crate) const NAMESPACES: [&str; 3] = ["net", "mount", "uts"];
 
-/// Longest path of a unix socket.
+/// Maximum length of a Unix socket path in bytes.
 pub(crate) const MAX_SOCKET_PATH: usize = 107;
 
-/// One lab's names.
+/// Resource paths and names for a single lab.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
-    /// `<root>/<lab>`.
+    /// Lab directory (`<root>/<lab>`).
     pub dir: PathBuf,
     key: String,
 }
 
 impl Layout {
-    /// `root` must be canonical. Labs of one name under different roots get different keys.
+    /// Creates the layout. `root` must be canonical. Labs with the same name under different roots have different keys.
     pub(crate) fn new(root: &Path, lab: &str, default_root: bool) -> Self {
         let dir = root.join(lab);
         let key = if default_root {
@@ -40,82 +39,82 @@ impl Layout {
         Self { dir, key }
     }
 
-    /// A number that decides where the search for a subnet begins. It is always the same for a lab.
+    /// Returns the deterministic seed for subnet allocation.
     pub(crate) fn seed(&self) -> u64 {
         digest(&self.key)
     }
 
-    /// The machine's own link into the lab; at most 15 bytes.
+    /// Returns the name of the machine's veth link to the lab (at most 15 bytes).
     pub(crate) fn machine_link(&self) -> String {
         format!("lab-{:08x}", self.seed() & 0xffff_ffff)
     }
 
-    /// The lab's cgroup, relative to a hierarchy's root.
+    /// Returns the lab cgroup, relative to the hierarchy root.
     pub(crate) fn cgroup(&self) -> String {
         format!("{}/{}", cgroup::PARENT, self.key)
     }
 
-    /// A host's cgroup: `swarmd` gets it as the parent of its containers.
+    /// Returns a host's cgroup, which `swarmd` uses as the parent cgroup for containers.
     pub(crate) fn host_cgroup(&self, host: &str) -> String {
         format!("{}/{host}", self.cgroup())
     }
 
-    /// The private mount that holds all pins.
+    /// Returns the private mount that contains all namespace pins.
     pub(crate) fn pins(&self) -> PathBuf {
         self.dir.join("ns")
     }
 
-    /// The pin of the namespace with the bridge.
+    /// Returns the pin for the network namespace that contains the bridge.
     pub(crate) fn switch_pin(&self) -> PathBuf {
         self.pins().join("switch.net")
     }
 
-    /// The pin of one of a host's namespaces.
+    /// Returns the pin for a host namespace of type `kind`.
     pub(crate) fn pin(&self, host: &str, kind: &str) -> PathBuf {
         self.pins().join(format!("{host}.{kind}"))
     }
 
-    /// A file that exists when a host's namespaces are set up.
+    /// Returns the marker file created after a host's namespaces are configured.
     pub(crate) fn ready_marker(&self, host: &str) -> PathBuf {
         self.pins().join(format!("{host}.ready"))
     }
 
-    /// A host's own folder.
+    /// Returns a host's directory.
     pub(crate) fn host(&self, host: &str) -> PathBuf {
         self.dir.join(host)
     }
 
-    /// The daemon's persistent data.
+    /// Returns the daemon's state directory.
     pub(crate) fn state(&self, host: &str) -> PathBuf {
         self.host(host).join("state")
     }
 
-    /// What the host sees as [`RUN_INSIDE`].
+    /// Returns the directory mounted at [`HOST_RUN_DIR`] inside the host.
     pub(crate) fn run(&self, host: &str) -> PathBuf {
         self.host(host).join("run")
     }
 
-    /// Files that replace the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`.
+    /// Returns the directory with the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf` overrides.
     pub(crate) fn etc(&self, host: &str) -> PathBuf {
         self.host(host).join("etc")
     }
 
-    /// The control socket as this machine sees it.
+    /// Returns the control socket path outside the host.
     pub(crate) fn socket(&self, host: &str) -> PathBuf {
         self.run(host).join(SOCKET)
     }
 
-    /// What the daemon writes to stdout and stderr.
+    /// Returns the log file for the daemon's stdout and stderr.
     pub(crate) fn log(&self, host: &str) -> PathBuf {
         self.host(host).join("swarmd.log")
     }
 
-    /// The process id of the daemon last started.
+    /// Returns the PID file of the most recently started daemon.
     pub(crate) fn pid_file(&self, host: &str) -> PathBuf {
         self.host(host).join("swarmd.pid")
     }
 
-    /// `/etc/hosts` of every host: all of them by name.
+    /// Generates an `/etc/hosts` file with an entry for every host.
     pub(crate) fn hosts_file(hosts: &[HostRecord]) -> String {
         let lines = hosts.iter().map(|host| format!("{} {}\n", host.address, host.name));
         std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(lines).collect()

@@ -1,22 +1,23 @@
-//! Many hosts on one machine. Each host is a network, mount and UTS namespace with an ordinary
-//! `swarmd` in it, a state folder and an address on the lab's bridge.
+//! Multi-host test environment on a single machine. Each host consists of network, mount and UTS namespaces running an
+//! unmodified `swarmd`, with a state directory and an address on the lab bridge.
 //!
-//! A lab only runs `swarmd` on its hosts. Callers make a cluster of them (`init`, `join`) by the control sockets of the hosts.
-//! `swarmd` does not know that it is in a lab. All calls block.
+//! A lab only starts `swarmd` on each host. Callers form a cluster (`init`, `join`) through the hosts' control sockets.
+//! `swarmd` contains no lab-specific code. All functions are blocking.
 //!
-//! Everything that a lab makes has the lab's name or is in its folder, and namespaces are pinned to files there. So later
-//! commands find it all, also after a crash. On the machine itself a lab makes one folder, one veth link and one cgroup.
+//! All resources are either named after the lab or stored in its directory, where namespaces are also pinned to files.
+//! Later commands can therefore locate them, even after a crash. Outside its namespaces, a lab creates one directory,
+//! one veth link and one cgroup.
 //!
-//! - [`labs`]: the folder of all labs: create, open, list, remove.
-//! - [`lab`]: the operations on one lab.
-//! - [`layout`]: the names of everything that a lab makes; pure.
-//! - [`record`]: the record of a lab.
-//! - [`subnet`]: the addresses of a lab; pure.
-//! - [`network`]: the bridge, links to hosts, partitions.
-//! - [`host`]: the namespaces of one host.
-//! - [`daemon`]: the `swarmd` process of one host.
-//! - [`removal`]: removes a lab in any state.
-//! - [`cgroup`], [`mounts`], [`process`], [`lock`], [`tool`]: interfaces of the operating system.
+//! - [`labs`]: creating, opening, listing and removing labs.
+//! - [`lab`]: operations on a single lab.
+//! - [`layout`]: paths and names of lab resources (no I/O).
+//! - [`record`]: persistent lab configuration.
+//! - [`subnet`]: address allocation (no I/O).
+//! - [`network`]: bridge, host links and partitions.
+//! - [`host`]: host namespaces.
+//! - [`daemon`]: the `swarmd` process on a host.
+//! - [`removal`]: teardown of a lab in any state.
+//! - [`cgroup`], [`mounts`], [`process`], [`lock`], [`tool`]: operating system helpers.
 #![forbid(unsafe_code)]
 
 mod cgroup;

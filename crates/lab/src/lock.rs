@@ -1,5 +1,4 @@
-//! Advisory locks on files and folders, so that only one command at a time changes a lab. The kernel frees them when a process
-//! ends.
+//! Advisory file locks that serialize changes to a lab. The kernel releases them when the process exits.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -12,12 +11,12 @@ use crate::error::LabError;
 use crate::layout::Layout;
 use crate::progress::{Progress, Step};
 
-/// A lock. It is freed when dropped.
+/// An exclusive lock, released on drop.
 #[derive(Debug)]
-pub struct LockGuard(#[expect(dead_code, reason = "held for its drop")] Flock<File>);
+pub struct LockGuard(#[expect(dead_code, reason = "releases the lock on drop")] Flock<File>);
 
-/// Locks a file or folder. Calls `waiting` if another process has locked it. None if it does not exist, or was removed while
-/// this waited.
+/// Locks a file or directory, calling `on_wait` first if another process holds the lock. Returns `None` if the path does
+/// not exist or was removed while waiting.
 pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<LockGuard>, LabError> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -38,7 +37,7 @@ pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<Lock
     Ok(is_current.then_some(LockGuard(lock)))
 }
 
-/// Locks a lab by its folder. None if the lab does not exist any more.
+/// Locks a lab's directory. Returns `None` if the lab no longer exists.
 pub(crate) fn lock_lab(
     layout: &Layout,
     name: &str,

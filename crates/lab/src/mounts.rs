@@ -1,4 +1,4 @@
-//! Lists and removes what is mounted in a folder.
+//! Helpers for listing and removing mounts under a directory.
 
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -8,27 +8,25 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 
 use crate::error::LabError;
 
-/// Mount points at or below `folder` (a canonical path) as this process sees them, in the order
-/// they were mounted.
+/// Returns the mount points at or below the canonical path `dir` in the current mount namespace, in mount order.
 pub(crate) fn list_under(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
     let table = std::fs::read_to_string("/proc/self/mountinfo")
-        .map_err(LabError::system("read the mount table"))?;
+        .map_err(LabError::system("read mount table"))?;
     Ok(parse_mount_points(&table).filter(|point| point.starts_with(dir)).collect())
 }
 
-/// Unmounts everything at or below `folder`, the latest first. Collects what fails.
+/// Unmounts all mounts at or below `dir` in reverse order. Returns an error message for each failure.
 pub(crate) fn unmount_under(dir: &Path) -> Result<Vec<String>, LabError> {
     let mut failures = Vec::new();
     for point in list_under(dir)?.iter().rev() {
         if let Err(errno) = umount2(point, MntFlags::MNT_DETACH) {
-            failures.push(format!("cannot unmount {}: {errno}", point.display()));
+            failures.push(format!("failed to unmount {}: {errno}", point.display()));
         }
     }
     Ok(failures)
 }
 
-/// Makes a folder a mount of its own that shares nothing with other mount namespaces: the kernel
-/// pins mount namespaces only in such a place.
+/// Bind-mounts `dir` onto itself with private propagation, which the kernel requires for pinning mount namespaces.
 pub(crate) fn make_private(dir: &Path) -> Result<(), LabError> {
     if list_under(dir)?.iter().any(|point| point == dir) {
         return Ok(());
@@ -39,7 +37,7 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), LabError> {
         .map_err(LabError::on_path("mount", dir))
 }
 
-/// Whether the file pins a namespace (and is not the empty file a pin is mounted on).
+/// Returns whether `file` is a mounted namespace rather than an empty mount point.
 pub(crate) fn is_pin(file: &Path) -> bool {
     statfs(file).is_ok_and(|stat| stat.filesystem_type() == NSFS_MAGIC)
 }
@@ -48,7 +46,7 @@ fn parse_mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape)
 }
 
-/// Blanks and backslashes are written as three octal digits after a backslash.
+/// Decodes the `\ooo` octal escapes used for whitespace and backslashes.
 fn unescape(field: &str) -> PathBuf {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field.as_bytes();

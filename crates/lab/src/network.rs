@@ -1,6 +1,6 @@
-//! The lab's network: a bridge with a veth link to each host and one to the machine. The bridge is in a network namespace of
-//! its own, so that the machine's firewall does not drop its packets. Partitions exist in the kernel only, not in the lab's
-//! record.
+//! Lab network: a bridge with veth links to each host and to the machine. The bridge has a dedicated network namespace
+//! so that the machine's firewall does not filter its traffic. Partitions are kernel state only and are not stored in
+//! the lab record.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,18 +19,18 @@ use crate::record::HostRecord;
 use crate::subnet;
 use crate::tool::run;
 
-/// The names of the bridge and of the machine's port on it.
+/// Interface names of the bridge and of the port that connects to the machine.
 const BRIDGE: &str = "br0";
 const MACHINE_PORT: &str = "machine";
 
-/// How long a port may take until it forwards packets. It usually takes a second.
+/// Timeout for a bridge port to enter the forwarding state, which usually takes a second.
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps bridged frames out of iptables, which would only cost time.
+/// Script that disables iptables processing of bridged frames to avoid its overhead.
 const DISABLE_BRIDGE_NETFILTER: &str = "for file in /proc/sys/net/bridge/bridge-nf-call-*; do \
     [ ! -e $file ] || echo 0 > $file; done";
 
-/// A link as `ip -j` reports it.
+/// A link in the output of `ip -j`.
 #[derive(Deserialize)]
 struct Link {
     ifname: String,
@@ -60,13 +60,13 @@ impl Link {
     }
 }
 
-/// A route as `ip -j` reports it.
+/// A route in the output of `ip -j`.
 #[derive(Deserialize)]
 struct Route {
     dst: String,
 }
 
-/// The destinations of the machine's IPv4 routes, without the default route.
+/// Returns the destinations of the machine's IPv4 routes, excluding the default route.
 pub(crate) fn routes() -> Result<Vec<Ipv4Net>, LabError> {
     let text = run(Command::new("ip").args(["-4", "-j", "route", "show", "table", "all"]), "")?;
     let routes: Vec<Route> = parse(&text)?;
@@ -77,7 +77,7 @@ fn parse_destination(text: &str) -> Option<Ipv4Net> {
     text.parse().ok().or_else(|| Some(Ipv4Net::from(text.parse::<std::net::Ipv4Addr>().ok()?)))
 }
 
-/// Makes the bridge and the machine's link, as far as they are missing.
+/// Creates the bridge and the machine's link if they do not exist.
 pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
     let (pin, link) = (layout.switch_pin(), layout.machine_link());
     if !is_pin(&pin) {
@@ -103,14 +103,14 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
             "",
         )?;
     }
-    // These are repeated each time, because an earlier attempt may have ended before them.
+    // Always run these steps, because a previous attempt may have been interrupted.
     run(netns_command(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
     let address = format!("{}/{}", subnet::machine(net), net.prefix_len());
     let batch = format!("address replace {address} dev {link}\nlink set {link} up\n");
     run(Command::new("ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
-/// Pins a new network namespace.
+/// Creates a network namespace and pins it to `pin`.
 fn pin_network(pin: &Path) -> Result<(), LabError> {
     File::create(pin).map_err(LabError::on_path("create", pin))?;
     let mut argument = std::ffi::OsString::from("--net=");
@@ -118,7 +118,7 @@ fn pin_network(pin: &Path) -> Result<(), LabError> {
     run(Command::new("unshare").arg(argument).arg("true"), "").map(drop)
 }
 
-/// Connects a host's new network namespace with the bridge. A link of an earlier namespace of that host is deleted first.
+/// Connects a host's network namespace to the bridge, replacing any stale link from a previous namespace.
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
     let (switch, name) = (layout.switch_pin(), host.name.as_str());
     if ports(layout)?.iter().any(|port| port.ifname == name) {
@@ -140,7 +140,7 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
     Ok(())
 }
 
-/// Replaces the address of a host.
+/// Changes the IP address of a host.
 pub(crate) fn set_address(
     layout: &Layout,
     host: &HostRecord,
@@ -157,13 +157,13 @@ pub(crate) fn set_address(
     .map(drop)
 }
 
-/// Sets a host's link up or down.
+/// Enables or disables a host's link.
 pub(crate) fn set_link_up(layout: &Layout, host: &str, up: bool) -> Result<(), LabError> {
     let state = if up { "up" } else { "down" };
     run(netns_command(&layout.switch_pin(), "ip").args(["link", "set", host, state]), "").map(drop)
 }
 
-/// Waits until the bridge forwards packets on every port that is up.
+/// Waits until all enabled bridge ports are in the forwarding state.
 pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
     let mut result = Ok(());
     let is_ready = wait_until(FORWARDING_TIMEOUT, || match ports(layout) {
@@ -180,24 +180,24 @@ pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
     if is_ready {
         return Ok(());
     }
-    let description = "the lab's bridge did not begin to forward".to_owned();
+    let description = "lab bridge did not start forwarding".to_owned();
     Err(LabError::Timeout { description, seconds: FORWARDING_TIMEOUT.as_secs() })
 }
 
-/// Names of the hosts whose link is up.
+/// Returns the names of the hosts with an enabled link.
 pub(crate) fn connected(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
     let ports = ports(layout)?;
     Ok(ports.into_iter().filter(Link::is_up).map(|port| port.ifname).collect())
 }
 
-/// Drops frames between hosts of different groups. This replaces an earlier partition, and no groups end it. The machine
-/// reaches all hosts in any case.
+/// Drops traffic between hosts in different groups, replacing any existing partition. An empty `groups` removes the
+/// partition. Traffic to and from the machine is never dropped.
 pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(), LabError> {
     run(netns_command(&layout.switch_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
         .map(drop)
 }
 
-/// The ruleset of a partition.
+/// Generates the nftables ruleset for a partition.
 fn partition_ruleset(groups: &[Vec<String>]) -> String {
     let quoted = |hosts: &[String]| {
         hosts.iter().map(|host| format!("{host:?}")).collect::<Vec<_>>().join(", ")
@@ -222,7 +222,7 @@ fn partition_ruleset(groups: &[Vec<String>]) -> String {
     )
 }
 
-/// Deletes the machine's link, if it is there. The kernel deletes the rest of the network with its namespaces.
+/// Deletes the machine's link if it exists. The kernel removes the remaining interfaces along with their namespaces.
 pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
     let link = layout.machine_link();
     if !Path::new("/sys/class/net").join(&link).exists() {
@@ -238,14 +238,14 @@ fn ports(layout: &Layout) -> Result<Vec<Link>, LabError> {
 }
 
 fn parse<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, LabError> {
-    // Some versions of ip print nothing in place of an empty list.
+    // Some versions of `ip` print no output instead of an empty list.
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }
-    serde_json::from_str(text).map_err(LabError::system("read what ip reports"))
+    serde_json::from_str(text).map_err(LabError::system("parse ip output"))
 }
 
-/// A command in the network namespace that `pin` holds.
+/// Returns a command that runs in the network namespace pinned at `pin`.
 fn netns_command(pin: &Path, executable: &str) -> Command {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(pin);

@@ -1,4 +1,4 @@
-//! Finds the processes of a lab, and ends them.
+//! Finds and kills the processes that belong to a lab.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -10,21 +10,21 @@ use nix::unistd::Pid;
 
 use crate::mounts::is_pin;
 
-/// How often a condition is checked.
+/// Polling interval for [`wait_until`].
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What identifies the processes of a lab.
+/// Criteria that identify the processes in a lab.
 #[derive(Debug)]
 pub(crate) struct ProcessFilter {
-    /// Part of the path of every cgroup of the lab, `/swarm-lab/<lab>/`.
+    /// Path fragment shared by all of the lab's cgroups (`/swarm-lab/<lab>/`).
     cgroup: String,
-    /// Inodes of its network and mount namespaces.
+    /// Inodes of the lab's network and mount namespaces.
     namespaces: HashSet<u64>,
 }
 
 impl ProcessFilter {
-    /// Marks the processes in a cgroup, given by its relative path, and in the namespaces that these files pin. The namespaces
-    /// of this process itself are left out: all processes of the machine are in them.
+    /// Matches processes in the relative `cgroup` path or in the namespaces pinned at `pins`. The current process's
+    /// namespaces are excluded because they would match every process on the machine.
     pub(crate) fn new(cgroup: &str, pins: &[PathBuf]) -> Self {
         let own_inodes: HashSet<u64> =
             ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
@@ -48,7 +48,7 @@ impl ProcessFilter {
     }
 }
 
-/// The processes with these marks, without this process itself.
+/// Returns the PIDs of all matching processes, excluding the current process.
 pub(crate) fn find_matching(filter: &ProcessFilter) -> Vec<i32> {
     let own_pid = std::process::id();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -59,8 +59,8 @@ pub(crate) fn find_matching(filter: &ProcessFilter) -> Vec<i32> {
         .collect()
 }
 
-/// Kills the marked processes, and those that they start meanwhile. Returns how many were killed, and which ones have not ended
-/// in time.
+/// Kills all matching processes, including any spawned concurrently. Returns the number of processes killed and the PIDs
+/// still running after `timeout`.
 pub(crate) fn kill_matching(filter: &ProcessFilter, timeout: Duration) -> (usize, Vec<i32>) {
     let mut killed = HashSet::new();
     let mut remaining = Vec::new();
@@ -75,23 +75,23 @@ pub(crate) fn kill_matching(filter: &ProcessFilter, timeout: Duration) -> (usize
     (killed.len(), remaining)
 }
 
-/// Sends a signal, unless the process has ended.
+/// Sends a signal, ignoring processes that have already exited.
 pub(crate) fn send_signal(pid: i32, signal: Signal) {
     if let Err(errno) = kill(Pid::from_raw(pid), signal) {
-        tracing::debug!(pid, %signal, %errno, "could not send a signal");
+        tracing::debug!(pid, %signal, %errno, "failed to send signal");
     }
 }
 
-/// Whether a process exists and is not a zombie.
+/// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: i32) -> bool {
-    // "pid (name, which may contain anything) state …"
+    // Format: `pid (comm) state …`, where `comm` may contain any character.
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
         let state = stat.rsplit_once(") ").map(|(_, rest)| rest.as_bytes().first().copied());
         !matches!(state, Some(Some(b'Z' | b'X')) | None)
     })
 }
 
-/// The inode of a process's namespace; `kind` as in `/proc/PID/ns`.
+/// Returns the inode of a process's namespace. `kind` is an entry in `/proc/PID/ns`.
 pub(crate) fn namespace_inode(pid: i32, kind: &str) -> Option<u64> {
     inode(Path::new(&format!("/proc/{pid}/ns/{kind}")))
 }
@@ -100,12 +100,12 @@ fn own_namespace(kind: &str) -> PathBuf {
     format!("/proc/self/ns/{kind}").into()
 }
 
-/// The inode of a file, or of the namespace that is pinned to it.
+/// Returns the inode of a file, or of the namespace pinned to it.
 pub(crate) fn inode(path: &Path) -> Option<u64> {
     std::fs::metadata(path).ok().map(|metadata| metadata.ino())
 }
 
-/// Waits for a condition. Returns whether it was met in time.
+/// Polls `condition` until it returns `true` or `timeout` expires. Returns whether the condition was met.
 pub(crate) fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     loop {

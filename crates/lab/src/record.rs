@@ -1,5 +1,5 @@
-//! The record of a lab: a file with its hosts, their addresses and the daemon. It does not say what runs: only the kernel knows
-//! that.
+//! Persistent lab configuration: hosts, addresses and daemon settings. Runtime state is not stored and is always read
+//! from the kernel.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -10,47 +10,47 @@ use serde::{Deserialize, Serialize};
 use crate::error::LabError;
 use crate::subnet::{self, MAX_MANAGERS, MAX_WORKERS};
 
-/// The record's file in the lab's folder.
+/// File name of the record in the lab directory.
 pub(crate) const RECORD_FILE: &str = "lab.json";
 
-/// Longest name of a lab: it is part of paths whose sockets may have 107 bytes.
+/// Maximum length of a lab name. The name is part of socket paths, which are limited to 107 bytes.
 const MAX_NAME_LEN: usize = 32;
 
-/// The role that a host is meant for. The lab itself treats both alike.
+/// Intended cluster role of a host. The lab configures both roles identically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Named `m1`, `m2`, …
+    /// Manager host, named `m1`, `m2`, …
     Manager,
-    /// Named `w1`, `w2`, …
+    /// Worker host, named `w1`, `w2`, …
     Worker,
 }
 
-/// One host of a lab.
+/// Configuration of a lab host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
-    /// `m1`, `w1`, …: its hostname and the name of its port on the bridge.
+    /// Hostname (`m1`, `w1`, …), also used as the bridge port name.
     pub name: String,
-    /// What it is meant to become.
+    /// Intended cluster role.
     pub role: Role,
-    /// Its address on the bridge.
+    /// IP address on the lab network.
     pub address: Ipv4Addr,
 }
 
-/// One lab.
+/// Configuration of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub name: String,
     pub subnet: Ipv4Net,
-    /// The daemon every host runs.
+    /// Path to the daemon binary.
     pub swarmd: PathBuf,
-    /// Arguments of the daemon after those the lab gives.
+    /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
     pub hosts: Vec<HostRecord>,
 }
 
 impl Record {
-    /// A lab without hosts.
+    /// Creates a record with no hosts.
     pub(crate) fn new(name: &str, subnet: Ipv4Net, swarmd: &Path, arguments: &[String]) -> Self {
         Self {
             name: name.to_owned(),
@@ -61,7 +61,7 @@ impl Record {
         }
     }
 
-    /// Adds hosts until there are this many. It removes none, because the lab does not know which ones its cluster needs.
+    /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may depend on any of them.
     pub(crate) fn grow(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
         for (role, requested, max) in
             [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)]
@@ -70,13 +70,13 @@ impl Record {
             let plural = format!("{role:?}s").to_lowercase();
             if requested > max {
                 return Err(LabError::Invalid(format!(
-                    "{requested} {plural} do not fit into a lab (0 to {max})"
+                    "invalid number of {plural} {requested}: expected 0 to {max}"
                 )));
             }
             if existing > usize::from(requested) {
                 return Err(LabError::Invalid(format!(
-                    "lab {:?} already has {existing} {plural}, more than the {requested} asked for: \
-                     take it down first",
+                    "lab {:?} already has {existing} {plural}, more than the {requested} \
+                     requested: remove the lab first",
                     self.name
                 )));
             }
@@ -85,12 +85,12 @@ impl Record {
                 .extend((existing..requested).map(|index| new_host(&self.subnet, role, index)));
         }
         if self.hosts.is_empty() {
-            return Err(LabError::Invalid("a lab needs at least one host".into()));
+            return Err(LabError::Invalid("a lab requires at least one host".into()));
         }
         Ok(())
     }
 
-    /// The host of this name.
+    /// Looks up a host by name.
     pub(crate) fn host(&self, name: &str) -> Result<&HostRecord, LabError> {
         self.hosts.iter().find(|host| host.name == name).ok_or_else(|| LabError::NoSuchHost {
             lab: self.name.clone(),
@@ -99,7 +99,7 @@ impl Record {
         })
     }
 
-    /// Reads the record in a lab's folder.
+    /// Loads the record from a lab directory.
     pub(crate) fn load(dir: &Path) -> Result<Self, LabError> {
         let path = dir.join(RECORD_FILE);
         let record_error = |reason: String| LabError::Record { path: dir.to_owned(), reason };
@@ -108,7 +108,7 @@ impl Record {
         serde_json::from_str(&text).map_err(|error| record_error(error.to_string()))
     }
 
-    /// Writes the record, replacing an old one at once.
+    /// Writes the record atomically.
     pub(crate) fn save(&self, dir: &Path) -> Result<(), LabError> {
         let path = dir.join(RECORD_FILE);
         let temp_path = dir.join("lab.json.new");
@@ -126,7 +126,7 @@ fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
     HostRecord { name: format!("{letter}{}", u16::from(index) + 1), role, address }
 }
 
-/// Refuses names that cannot be part of paths and cgroups.
+/// Validates that `name` is safe to use in paths and cgroup names.
 pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let has_valid_length = !name.is_empty() && name.len() <= MAX_NAME_LEN && !name.starts_with('-');
@@ -134,8 +134,8 @@ pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
         return Ok(());
     }
     Err(LabError::Invalid(format!(
-        "{name:?} cannot name a lab: 1 to {MAX_NAME_LEN} lower-case letters, digits and dashes, \
-         the first not a dash"
+        "invalid lab name {name:?}: expected 1 to {MAX_NAME_LEN} lowercase letters, digits or \
+         dashes, not starting with a dash"
     )))
 }
 
@@ -178,7 +178,7 @@ mod tests {
         let mut record = record();
         record.grow(1, 1).unwrap();
         let error = record.host("m9").unwrap_err().to_string();
-        assert_eq!(error, r#"lab "demo" has no host "m9" (its hosts: m1, w1)"#);
+        assert_eq!(error, r#"host "m9" not found in lab "demo" (available hosts: m1, w1)"#);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Removes a lab in any state: also if it is incomplete, its processes were killed, its record is damaged, or the machine was
-//! restarted. It goes on after a failure, reports all failures, and can be repeated.
+//! Lab teardown. Handles labs that are incomplete, have a corrupt record, or lost their processes to a kill or a reboot.
+//! Teardown continues after errors, reports all of them, and can be retried.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,11 +15,10 @@ use crate::process::{ProcessFilter, kill_matching};
 use crate::progress::{Progress, Step};
 use crate::tool::run;
 
-/// How long killed processes may take to end, as their memory has to be freed.
+/// Timeout for killed processes to exit. Freeing their memory can be slow.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Removes every process, mount, link, namespace, cgroup and file of the lab. The caller holds the
-/// lab's lock.
+/// Removes all of the lab's processes, mounts, links, namespaces, cgroups and files. The caller must hold the lab lock.
 pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Result<(), LabError> {
     let mut failures = Vec::new();
     let (killed, survivors) =
@@ -27,7 +26,7 @@ pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Res
     if killed > 0 {
         progress(Step::Killed { processes: killed });
     }
-    failures.extend(survivors.iter().map(|pid| format!("process {pid} does not end")));
+    failures.extend(survivors.iter().map(|pid| format!("process {pid} did not exit")));
     if let Err(error) = network::remove_machine_link(layout) {
         failures.push(error.to_string());
     }
@@ -36,7 +35,7 @@ pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Res
         Err(error) => failures.push(error.to_string()),
     }
     failures.extend(cgroup::remove(&layout.cgroup()));
-    // Files are removed only if nothing is mounted among them any more: otherwise the mounted files would be removed too.
+    // Delete files only after all mounts are removed, to avoid deleting the contents of a mount.
     if failures.is_empty()
         && let Err(error) = remove_dir(&layout.dir)
     {
@@ -49,13 +48,13 @@ pub(crate) fn remove(layout: &Layout, name: &str, progress: Progress<'_>) -> Res
     Ok(())
 }
 
-/// Removes a folder, if it is there. Containers may have made very deep folders, for which the standard library would run out
-/// of stack and of files.
+/// Recursively removes a directory if it exists. Uses `rm` because containers can create trees deep enough to exhaust
+/// the stack and file descriptors in `std::fs::remove_dir_all`.
 fn remove_dir(dir: &Path) -> Result<(), LabError> {
     run(Command::new("rm").args(["-rf", "--"]).arg(dir), "").map(drop)
 }
 
-/// Every file that may pin a namespace of the lab, without its record.
+/// Lists all potential namespace pins without consulting the lab record.
 fn pins(layout: &Layout) -> Vec<PathBuf> {
     let entries = fs::read_dir(layout.pins()).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()

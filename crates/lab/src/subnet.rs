@@ -1,4 +1,4 @@
-//! The addresses of a lab. Pure.
+//! Subnet and address allocation for labs. Performs no I/O.
 
 use std::hash::Hasher;
 use std::net::Ipv4Addr;
@@ -6,22 +6,22 @@ use std::net::Ipv4Addr;
 use fnv::FnvHasher;
 use ipnet::Ipv4Net;
 
-/// 198.18.0.0/15 is reserved for tests of networks (RFC 2544), and clusters do not take subnets from it.
+/// Start of 198.18.0.0/15, which is reserved for network testing (RFC 2544) and is not used for cluster subnets.
 const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 
-/// Number of /24 subnets in it.
+/// Number of /24 subnets in the range.
 const SUBNET_COUNT: u32 = 512;
 
-/// The last byte of the addresses of the first manager and the first worker. The machine itself has 1.
+/// Last octet of the first manager and first worker addresses. The machine uses 1.
 const FIRST_MANAGER: u8 = 11;
 const FIRST_WORKER: u8 = 101;
 
-/// Most managers and workers that fit a subnet.
+/// Maximum number of managers and workers per subnet.
 pub(crate) const MAX_MANAGERS: u8 = FIRST_WORKER - FIRST_MANAGER;
 pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER;
 
-/// A subnet that overlaps none of `taken`. The search begins at a place that depends on `seed`, so that a lab usually gets the
-/// same one again. None if all are taken.
+/// Selects a subnet that does not overlap `used`, or returns `None` if all are in use. The search starts at an offset
+/// derived from `seed`, so a recreated lab usually gets the same subnet.
 pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
     let start = u32::try_from(seed % u64::from(SUBNET_COUNT)).unwrap_or(0);
     (0..SUBNET_COUNT)
@@ -30,27 +30,27 @@ pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
         .find(|subnet| !used.iter().any(|other| overlaps(subnet, other)))
 }
 
-/// Whether two networks have an address in common.
+/// Returns whether two networks overlap.
 pub(crate) fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
     a.contains(b) || b.contains(a)
 }
 
-/// The machine's own address on the bridge.
+/// Returns the machine's address on the bridge.
 pub(crate) fn machine(subnet: &Ipv4Net) -> Ipv4Addr {
     nth_address(subnet, 1)
 }
 
-/// The address of manager `index` (from 0, below [`MAX_MANAGERS`]).
+/// Returns the address of the manager at the zero-based `index`, which must be less than [`MAX_MANAGERS`].
 pub(crate) fn manager(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_MANAGER + index)
 }
 
-/// The address of worker `index` (from 0, below [`MAX_WORKERS`]).
+/// Returns the address of the worker at the zero-based `index`, which must be less than [`MAX_WORKERS`].
 pub(crate) fn worker(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_WORKER + index)
 }
 
-/// Addresses that hosts may have.
+/// Returns the range of valid host addresses.
 pub(crate) fn hosts(subnet: &Ipv4Net) -> std::ops::RangeInclusive<Ipv4Addr> {
     nth_address(subnet, FIRST_MANAGER)..=nth_address(subnet, 253)
 }
@@ -59,7 +59,7 @@ fn nth_address(subnet: &Ipv4Net, last_octet: u8) -> Ipv4Addr {
     Ipv4Addr::from(u32::from(subnet.network()) + u32::from(last_octet))
 }
 
-/// A hash that is the same in every version of the program.
+/// Computes a hash that is stable across versions.
 pub(crate) fn digest(text: &str) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(text.as_bytes());

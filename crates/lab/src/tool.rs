@@ -1,13 +1,12 @@
-//! Runs programs of the operating system: `ip`, `nft`, `nsenter`, `unshare`. Some of what they do would need unsafe code here,
-//! and labs are made so rarely that the time to start them does not matter.
+//! Runs system commands: `ip`, `nft`, `nsenter` and `unshare`. Some of these operations would otherwise require unsafe
+//! code, and the cost of spawning processes is negligible because labs are rarely created.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::error::LabError;
 
-/// Runs a command to its end with `input` on stdin and returns its stdout. A failure carries the
-/// command line and what it wrote to stderr.
+/// Runs `command` to completion with `input` on stdin and returns its stdout. Errors include the command line and stderr.
 pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError> {
     let line = command_line(command);
     let mut child = command
@@ -17,7 +16,7 @@ pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError
         .spawn()
         .map_err(|error| spawn_error(command, error))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // This fails if the program has failed already. Its own message is reported below.
+        // Fails if the command has already exited; its error output is reported below.
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output().map_err(LabError::system(format!("run {line}")))?;
@@ -32,7 +31,7 @@ pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError
     Err(LabError::Tool { command: line, message })
 }
 
-/// The error for a program that could not be started.
+/// Converts a spawn failure into a [`LabError`].
 pub(crate) fn spawn_error(command: &Command, source: std::io::Error) -> LabError {
     let executable = command.get_program().to_string_lossy().into_owned();
     if source.kind() != std::io::ErrorKind::NotFound {

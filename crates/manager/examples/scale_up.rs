@@ -1,5 +1,5 @@
-//! Measures what one more handful of tasks costs in a cluster that has a million: from the request to all of them assigned
-//! and committed, in a store without Raft. Prints lines for `cargo xtask bench scheduler`.
+//! Measures the latency of adding a few tasks to a cluster with one million tasks, from the request until all are
+//! assigned and committed. Uses a store without Raft. The output is read by `cargo xtask bench scheduler`.
 
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,9 @@ const NODES: usize = 10_000;
 const REPLICAS: usize = 100;
 const TASKS_PER_ROUND: usize = 10;
 const ROUNDS: usize = 20;
-/// Of one transaction.
+/// Maximum number of tasks created per transaction.
 const TASK_BATCH_SIZE: usize = 2_000;
-/// The first pass looks at everything.
+/// Timeout that allows for the first pass, which scans all objects.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::main]
@@ -34,7 +34,7 @@ async fn main() -> BenchResult<()> {
     let start = Instant::now();
     let reconciler =
         tokio::spawn(async move { reconcile::run(reconciler_store, reconciler_cancel).await });
-    // The last service gets its tasks from the passes: then all others have been looked at.
+    // The reconciler creates the last service's tasks, so their assignment implies that all other services were processed.
     wait_for_assigned(&store, tasks / REPLICAS, REPLICAS).await?;
     println!("first pass over {tasks} tasks\ts\t{}", start.elapsed().as_secs_f64());
     let mut latencies = Vec::new();
@@ -58,7 +58,7 @@ fn annotations(name: String) -> Option<Annotations> {
     Some(Annotations { name, ..Annotations::default() })
 }
 
-/// So many services of running tasks, half of them on a network, and one of which the tasks are still to be made.
+/// Creates `services` services with running tasks, some attached to a network, plus one service without tasks.
 async fn fill(store: &Store, services: usize) -> BenchResult<()> {
     let now = time::unix_nanos(std::time::SystemTime::now());
     let cluster =
@@ -116,7 +116,7 @@ fn node(number: usize) -> Node {
 
 fn template(service: usize) -> TaskSpec {
     let container = ContainerSpec { image: "app:1".into(), ..ContainerSpec::default() };
-    // The one that grows has addresses to be found.
+    // The service that is scaled up requires address allocation.
     let network = NetworkAttachmentConfig { target: id("net", 1), ..Default::default() };
     let networks = if service.is_multiple_of(100) { vec![network] } else { Vec::new() };
     TaskSpec { container: Some(container), networks, ..TaskSpec::default() }
@@ -173,7 +173,7 @@ async fn scale(store: &Store, number: usize, replicas: usize) -> BenchResult<()>
     Ok(scaled.await?)
 }
 
-/// Until so many tasks of the service have a node.
+/// Waits until `replicas` tasks of the service are assigned.
 async fn wait_for_assigned(store: &Store, number: usize, replicas: usize) -> BenchResult<()> {
     let mut events = store.subscribe();
     let assigned = async {

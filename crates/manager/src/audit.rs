@@ -32,17 +32,17 @@ pub(crate) const MAX_BATCH_SIZE: usize = 256;
 /// Maximum length of each text field, in bytes.
 const MAX_FIELD_LEN: usize = 400;
 
-/// In the extensions of a request that another manager has passed on: the id of that node.
+/// Request extension with the ID of the manager that forwarded the request.
 #[derive(Debug, Clone)]
 pub(crate) struct ForwardedBy(pub String);
 
-/// Takes deeds. Clones share what they have taken.
+/// Queues audit events. Clones share the same queue.
 #[derive(Clone, Default)]
 pub struct Recorder(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    /// Id of this node.
+    /// ID of the local node.
     node_id: String,
     queue: Mutex<EventQueue>,
     notify: Notify,
@@ -55,7 +55,7 @@ struct EventQueue {
 }
 
 impl Recorder {
-    /// On the node of this id.
+    /// Creates a recorder for the node with this ID.
     pub fn new(node_id: String) -> Self {
         Self(Arc::new(Shared { node_id, ..Shared::default() }))
     }
@@ -79,11 +79,12 @@ impl Recorder {
         true
     }
 
-    /// Takes a deed that has come to its end.
+    /// Queues a completed event.
     pub fn record(&self, mut event: AuditEvent) {
         sanitize(&mut event);
         let mut queue = self.0.queue.lock();
-        // Whoever repeats himself must not push out what others did. While many wait, he may do so by turns.
+        // Merge repeated events, so that one user cannot displace other users' events. With a backlog, also merge
+        // nonadjacent repetitions.
         let lookback = if queue.events.len() < MAX_BATCH_SIZE { 1 } else { MAX_BATCH_SIZE };
         let limit = if is_failure(&event) { MAX_QUEUED_FAILURES } else { QUEUE_CAPACITY };
         let mut latest = queue.events.iter_mut().rev().take(lookback);
@@ -98,20 +99,20 @@ impl Recorder {
         self.0.notify.notify_one();
     }
 
-    /// Counts deeds of which nothing else is known.
+    /// Adds `count` to the number of dropped events.
     pub fn record_dropped(&self, count: u64) {
         let mut queue = self.0.queue.lock();
         queue.dropped = queue.dropped.saturating_add(count);
     }
 
-    /// Waits until there is something to write.
+    /// Waits until at least one event is queued.
     pub async fn wait_for_events(&self) {
         while self.0.queue.lock().events.is_empty() {
             self.0.notify.notified().await;
         }
     }
 
-    /// Whether a whole page waits, so that there is no reason to wait for more.
+    /// Returns whether a full batch is queued and can be written immediately.
     pub fn has_full_batch(&self) -> bool {
         self.0.queue.lock().events.len() >= MAX_BATCH_SIZE
     }
@@ -121,14 +122,14 @@ impl Recorder {
         self.0.queue.lock().events.len() >= 2 * MAX_BATCH_SIZE
     }
 
-    /// As many as fit on a page, and how many were lost.
+    /// Removes up to one batch of events and returns it with the number of dropped events.
     pub fn take_batch(&self) -> (Vec<AuditEvent>, u64) {
         let mut queue = self.0.queue.lock();
         let count = queue.events.len().min(MAX_BATCH_SIZE);
         (queue.events.drain(..count).collect(), std::mem::take(&mut queue.dropped))
     }
 
-    /// Takes deeds back that could not be written, before those that have come since.
+    /// Returns events that could not be written to the front of the queue.
     pub fn requeue(&self, events: Vec<AuditEvent>, dropped: u64) {
         let mut queue = self.0.queue.lock();
         queue.dropped += dropped;
@@ -163,7 +164,7 @@ fn is_failure(event: &AuditEvent) -> bool {
     ![DONE, UNKNOWN].contains(&event.outcome.as_str())
 }
 
-/// All of a deed but when and how often it was done.
+/// Returns the fields that identify duplicates: all except the timestamp and the count.
 fn dedup_key(event: &AuditEvent) -> [&str; 7] {
     let AuditEvent {
         timestamp: _,
@@ -179,7 +180,7 @@ fn dedup_key(event: &AuditEvent) -> [&str; 7] {
     [object, action, outcome, user, source_addr, node, reported_by].map(String::as_str)
 }
 
-/// Writes a page, and removes what is too old or too much.
+/// Writes a batch of events and evicts expired and excess events.
 pub(crate) async fn write(
     store: &Store,
     clock: &Clock,
@@ -190,7 +191,7 @@ pub(crate) async fn write(
     if !is_supported(&view, &feature_gate::AUDIT) {
         return Ok(());
     }
-    // Looked for here, because nobody else can write during a transaction.
+    // Compute the eviction outside the transaction, which blocks all other writers.
     let eviction = Eviction::plan(&view, now, events);
     let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);
     let batch = AuditBatch { id, events: events.to_vec(), dropped, ..AuditBatch::default() };
@@ -219,7 +220,7 @@ mod tests {
         AuditEvent { user: user.into(), action: action.into(), outcome, ..AuditEvent::default() }
     }
 
-    /// Something that `user` was refused.
+    /// Returns an event for a request by `user` that was denied.
     fn denied_event(user: &str, object: usize) -> AuditEvent {
         let (object, outcome) = (object.to_string(), "403".into());
         AuditEvent { object, outcome, ..event(user, "post") }
@@ -250,7 +251,7 @@ mod tests {
         let recorder = Recorder::default();
         (0..QUEUE_CAPACITY).for_each(|number| recorder.record(denied_event("eve", number)));
         recorder.record(event("eve", "exec"));
-        // By turns, too, he takes no more places.
+        // Alternating actions are merged too.
         (0..QUEUE_CAPACITY)
             .for_each(|round| recorder.record(event("eve", ["read", "write"][round % 2])));
         let mut events = Vec::new();

@@ -1,4 +1,4 @@
-//! The cluster's state outside of its managers: snapshots by schedule, and a cluster made anew from one.
+//! Cluster backups: scheduled snapshots and recovery from a snapshot.
 
 pub mod recovery;
 pub mod schedule;

@@ -1,22 +1,21 @@
-//! Limits the size of one commit. Code that writes many objects stops when the budget is spent, and goes on in the next
-//! commit.
+//! Commit size budget. Bulk writers stop when the budget is exhausted and continue in the next commit.
 
-/// Encoded bytes of one commit; below the store's limit, with room for what it adds.
+/// Maximum encoded commit size in bytes. Leaves headroom below the store limit for overhead.
 const MAX_BYTES: usize = 3 << 20;
 
-/// The size that is left in a commit.
+/// Remaining capacity of a commit, in bytes.
 pub struct Budget {
     remaining: usize,
     used: bool,
 }
 
 impl Budget {
-    /// The budget of an empty commit.
+    /// Creates the budget for an empty commit.
     pub fn new() -> Self {
         Self { remaining: MAX_BYTES, used: false }
     }
 
-    /// Takes `size` bytes; false if they do not fit. The first object always fits, as it cannot be divided.
+    /// Reserves `size` bytes and returns whether they fit. The first object always fits because it cannot be split.
     pub fn take(&mut self, size: usize) -> bool {
         let fits = size <= self.remaining || !self.used;
         self.used = true;

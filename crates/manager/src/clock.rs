@@ -1,4 +1,4 @@
-//! The wall clock as a value, so that tests can set the time. Durations and sleeps use tokio's time instead.
+//! Injectable wall clock, so that tests can control the time. Durations and sleeps use Tokio's clock instead.
 
 use std::fmt::{Debug, Formatter};
 use std::sync::Arc;
@@ -6,27 +6,27 @@ use std::time::SystemTime;
 
 use swarm_api::time::unix_nanos;
 
-/// Where the time of day comes from. Cheap to clone.
+/// Wall clock time source. Cheap to clone.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> SystemTime + Send + Sync>);
 
 impl Clock {
-    /// The host's clock.
+    /// Returns the system clock.
     pub fn system() -> Self {
         Self(Arc::new(SystemTime::now))
     }
 
-    /// A clock that shows what `now` returns.
+    /// Creates a clock backed by the `now` callback.
     pub fn new(now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self(Arc::new(now))
     }
 
-    /// The time of day.
+    /// Returns the current time.
     pub fn now(&self) -> SystemTime {
         (self.0)()
     }
 
-    /// The time of day in nanoseconds since the epoch.
+    /// Returns the current time in nanoseconds since the Unix epoch.
     pub fn now_nanos(&self) -> i64 {
         unix_nanos(self.now())
     }

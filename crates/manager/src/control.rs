@@ -1,8 +1,8 @@
-//! The control API: what users ask of the cluster, one file per noun and one function per verb.
+//! The control API, with one module per object kind and one function per operation.
 //!
-//! Requests get their defaults here, are validated, resolved from names to ids and, inside the writing transaction, checked for
-//! conflicts. So no pass has to doubt a stored spec. Reads are linearizable. A request that changes something is carried out
-//! once, however often a client sends it under one id. Tasks are not touched: the passes of `reconcile` follow the new specs.
+//! Handlers apply defaults, validate the request, resolve names to IDs and check for conflicts inside the write
+//! transaction, so reconcilers can assume that stored specs are valid. Reads are linearizable. Mutating requests are
+//! idempotent per request ID. Handlers do not modify tasks; the `reconcile` passes apply the new specs.
 
 use swarm_api::*;
 use swarm_raft_store::Store;
@@ -43,19 +43,19 @@ pub mod watch;
 
 use context::ControlContext;
 
-/// The control service.
+/// Implementation of the control gRPC service.
 pub struct Control {
     context: ControlContext,
 }
 
 impl Control {
-    /// Works on `store`.
+    /// Creates a control service backed by `store`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { context: ControlContext::new(store, managers, clock) }
     }
 }
 
-/// The whole service: each call is one function.
+/// Implements the gRPC service by mapping each RPC to a handler function.
 macro_rules! control {
     ($($call:ident($request:ident) -> $response:ident = $($verb:ident)::+;)*) => {
         #[tonic::async_trait]

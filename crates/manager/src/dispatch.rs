@@ -1,8 +1,9 @@
-//! The dispatcher: it serves the agents of all nodes. They open sessions and send heartbeats, are told what to run, and report
-//! what became of it.
+//! The dispatcher, which serves the agents on all nodes. Agents open sessions, send heartbeats, receive assignments and
+//! report task status.
 //!
-//! It decides nothing about tasks: it tells nodes what `reconcile` decided and writes down what they report. Its sessions end
-//! with the leader's term. Agents that reach no manager go on with what they have. The caller is known from its certificate.
+//! The dispatcher performs no scheduling: it distributes the decisions of `reconcile` and records status reports.
+//! Sessions last for one leadership term. Agents that cannot reach a manager keep running their current assignments.
+//! Callers are identified by their certificates.
 
 mod affected;
 mod assignments;
@@ -54,24 +55,24 @@ pub use assignments::{Key, assignments_of};
 pub(crate) use endpoint::endpoints_of;
 pub(crate) use status::record;
 
-/// An agent with this answer registers anew: its session is not the present one.
+/// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";
 
-/// Longest wait for other nodes to drain. Agents give up earlier; a call whose agent has gone ends by then.
+/// Maximum wait for other nodes to drain. Agents time out earlier; this bounds calls from disconnected agents.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Why dispatching ended.
+/// Error that stops the dispatcher.
 #[derive(Debug, thiserror::Error)]
 pub enum DispatchError {
-    /// This manager leads no more, or its store has failed.
+    /// This manager lost leadership or its store failed.
     #[error("dispatch: {0}")]
     Store(#[source] StoreError),
-    /// It was started twice.
-    #[error("dispatch runs already")]
+    /// The dispatcher was started twice.
+    #[error("dispatcher is already running")]
     Running,
 }
 
-/// The service. Cheap to clone; one per term of leadership.
+/// Dispatcher service for one leadership term. Cheap to clone.
 #[derive(Clone)]
 pub struct Dispatcher {
     shared: Arc<Shared>,
@@ -79,7 +80,7 @@ pub struct Dispatcher {
     receivers: Arc<Mutex<Option<Receivers>>>,
 }
 
-/// The receivers that [`Dispatcher::run`] reads.
+/// Receivers consumed by [`Dispatcher::run`].
 struct Receivers {
     events: Subscription,
     reports: mpsc::Receiver<Report>,
@@ -93,12 +94,12 @@ struct Shared {
     term: CancellationToken,
     sessions: Sessions,
     streams: TaskTracker,
-    /// Locked while a node's assignments are computed, so for one node at a time. When thousands of agents come to a new leader
-    /// at once, Raft must run between them, or this manager would lose the leadership again.
+    /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
+    /// Raft must be able to run between them or this manager would lose leadership.
     common: tokio::sync::Mutex<Common>,
 }
 
-/// What is computed once for all nodes.
+/// Assignment data shared by all nodes.
 #[derive(Debug, Default)]
 struct Common {
     endpoints: Endpoints,
@@ -106,12 +107,12 @@ struct Common {
 }
 
 impl Dispatcher {
-    /// A dispatcher for the term of leadership that `term` ends. It answers once [`Self::run`] runs.
+    /// Creates a dispatcher that stops when `term` is canceled. [`Self::run`] must be running to serve requests.
     pub fn new(store: Store, term: CancellationToken) -> Dispatcher {
         Self::with_managers(store, Managers::Standalone, Clock::system(), term)
     }
 
-    /// As [`Self::new`], among other managers and by a clock of one's own.
+    /// Like [`Self::new`], but with the given manager group and clock.
     pub fn with_managers(
         store: Store,
         managers: Managers,
@@ -129,8 +130,8 @@ impl Dispatcher {
         Dispatcher { shared, reports: sender, receivers }
     }
 
-    /// Serves the sessions and writes reports, until the term ends or the store refuses for good. All streams have ended when
-    /// it returns.
+    /// Serves sessions and writes status reports until the term is over or the store fails permanently. All streams are
+    /// closed on return.
     pub async fn run(self) -> Result<(), DispatchError> {
         let receivers = self.receivers.lock().take();
         let Receivers { events, mut reports } = receivers.ok_or(DispatchError::Running)?;
@@ -147,7 +148,7 @@ impl Dispatcher {
         result
     }
 
-    /// What nodes and tasks use, as the nodes tell it.
+    /// Returns the resource usage reported by nodes.
     pub(crate) fn usage(&self) -> UsageRecords {
         self.shared.usage.clone()
     }
@@ -162,7 +163,7 @@ impl Dispatcher {
         session.ok_or_else(|| Status::unavailable(SESSION_INVALID))
     }
 
-    /// Removes the updates of tasks that other nodes have, and says why.
+    /// Removes updates for tasks assigned to other nodes and returns them as rejections.
     fn reject_foreign(
         &self,
         node_id: &str,
@@ -197,7 +198,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let remote = request.remote_addr().map(|addr| addr.ip());
         let description = request.into_inner().description;
         let grace = liveness::grace(&shared.store.view());
-        // The session comes first: otherwise the node could be declared down right after it has registered as ready.
+        // Open the session first; otherwise the node could be marked down right after registering as ready.
         let session = shared.sessions.open(&node_id, remote, &shared.term, grace);
         let registered = register::register(shared, &session, description.as_ref()).await;
         if let Err(error) = registered {
@@ -232,9 +233,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             disk: request.disk,
         };
         match register::record_heartbeat(&self.shared, &session, &heartbeat).await {
-            // The heartbeat counts all the same; the node will send the rest again.
+            // The heartbeat is still valid; the node resends its description later.
             Err(ApiError::Store(StoreError::InsufficientSpace(error))) => {
-                tracing::debug!(%error, "could not write down what a node says of itself yet");
+                tracing::debug!(%error, "failed to record node description; will retry");
             }
             result => result?,
         }
@@ -262,10 +263,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let (done, written) = oneshot::channel();
         let report = Report { node_id, updates, done };
         let term_expired =
-            || Status::from(ApiError::Unavailable("the leader's term has ended".into()));
+            || Status::from(ApiError::Unavailable("the leader's term is over".into()));
         self.reports.send(report).await.map_err(|_| term_expired())?;
         let write_error = |error: StoreError| match error {
-            // Nothing is wrong with the report, so the node must repeat it and not give it up.
+            // The report itself is valid, so the node must retry it instead of dropping it.
             StoreError::InsufficientSpace(_) | StoreError::Rejected(_) => {
                 Status::aborted(error.to_string())
             }
@@ -306,7 +307,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             () = drain::wait_drained(&self.shared, &session.node_id, request.get_ref()) => {}
             () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
             () = tokio::time::sleep(DRAIN_TIMEOUT) => {
-                return Err(Status::deadline_exceeded("not every node has answered"));
+                return Err(Status::deadline_exceeded("timed out waiting for nodes to drain"));
             }
         }
         Ok(Response::new(AwaitDrainedResponse {}))

@@ -1,64 +1,64 @@
-//! Reasons for refused requests, and the gRPC status of each. The message is one line that tells the user what to do.
+//! API errors and their gRPC status codes. Each message is a single actionable line.
 
 use swarm_api::{ErrorReason, request_id, sanitize};
 use swarm_raft_store::{ResolveError, StoreError};
 use tonic::{Code, Status};
 
-/// The probable reason for the loss of a leader, as the former leader reports it.
+/// Likely cause of a missing leader, as reported by the former leader.
 const NO_QUORUM: &str = "it is possible that too few managers are online; make sure more than \
      half of the managers are online";
 
-/// A refused request; variants by what the caller can do about it.
+/// Error returned for a failed request. Variants are grouped by how the caller should react.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// The request itself is wrong: correct it.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// What it names does not exist.
+    /// A referenced object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The name is taken: choose another.
+    /// The name is already in use.
     #[error("{0}")]
     AlreadyExists(String),
-    /// The state of something else forbids it: change that first.
+    /// The current state of another object prevents the operation.
     #[error("{0}")]
     Conflict(String),
-    /// Not built yet.
+    /// The feature is not supported.
     #[error("{0}")]
     Unsupported(String),
-    /// The caller may not do this.
+    /// The caller is not authorized.
     #[error("{0}")]
     Denied(String),
-    /// The caller is a node that was removed from the cluster: it has to join again.
+    /// The calling node was removed from the cluster and must rejoin.
     #[error("node {0} was removed from the swarm")]
     NodeRemoved(String),
-    /// No manager leads; the text says what stands in the way. Try again.
+    /// The cluster has no leader. Contains the cause; the request can be retried.
     #[error("the swarm does not have a leader: {0}")]
     NoLeader(String),
-    /// This manager's disk is full: make room there.
+    /// This manager is out of disk space.
     #[error("{0}")]
     InsufficientSpace(String),
-    /// Too often: wait.
+    /// A rate limit was exceeded.
     #[error("{0}")]
     RateLimited(String),
-    /// Something that passes, such as a peer out of reach: try again.
+    /// A transient failure, such as an unreachable peer. The request can be retried.
     #[error("{0}")]
     Unavailable(String),
-    /// A fault of this program.
+    /// An internal error.
     #[error("{0}")]
     Internal(String),
-    /// What the store says of it.
+    /// A store error.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl ApiError {
-    /// The cluster is so new that its settings are yet to be written.
+    /// Returns the error for a new cluster that has not been initialized yet.
     pub fn initializing() -> Self {
-        Self::Unavailable("the swarm is being prepared: try again".into())
+        Self::Unavailable("the swarm is initializing: try again".into())
     }
 
-    /// No manager leads, and nothing more is known of it.
+    /// Returns the error for a missing leader with no known cause.
     pub fn no_leader() -> Self {
         Self::NoLeader(NO_QUORUM.into())
     }

@@ -1,6 +1,6 @@
-//! Rejects features that a manager of an older release would lose, as during an upgrade.
+//! Rejects features that a manager on an older release would drop, for example during an upgrade.
 //!
-//! A worker's level never causes a rejection: workers report it themselves, so it only decides which tasks they are given.
+//! Worker feature levels never cause a rejection. They are self-reported, so they only affect scheduling.
 
 use swarm_api::feature_gate::Feature;
 use swarm_api::{Node, NodeRole};
@@ -8,7 +8,7 @@ use swarm_raft_store::View;
 
 use crate::error::ApiError;
 
-/// Whether all managers know the feature. One that does not would drop it, and its state would differ from then on.
+/// Returns whether all managers support `feature`. A manager without support would drop the data, and its state would diverge.
 pub(crate) fn is_supported(view: &View, feature: &Feature) -> bool {
     older_manager(view, feature).is_none()
 }
@@ -18,7 +18,7 @@ fn older_manager<'v>(view: &'v View, feature: &Feature) -> Option<&'v Node> {
     view.all::<Node>().filter(is_manager).find(|node| !node.supports(feature))
 }
 
-/// Refuses features that some manager does not know.
+/// Fails if any manager does not support one of `features`.
 pub(crate) fn require_support<'f>(
     view: &View,
     mut features: impl Iterator<Item = &'f Feature>,
@@ -29,6 +29,6 @@ pub(crate) fn require_support<'f>(
 
 fn unsupported_error(feature: &Feature, node: &Node) -> ApiError {
     let message =
-        format!("{} needs a newer swarmd: node {}", feature.name, node.describe_version());
+        format!("{} requires a newer swarmd: node {}", feature.name, node.describe_version());
     ApiError::Conflict(format!("{message}, upgrade it first"))
 }

@@ -1,4 +1,4 @@
-//! Who is who, and who may do what: certificates of nodes, the rule for each call, and the keys of the cluster.
+//! Authentication and authorization: node certificates, per-RPC access rules and cluster keys.
 
 pub mod authorize;
 pub mod ca;

@@ -1,5 +1,4 @@
-//! What runs on the manager that leads, for as long as it leads: the parts that are started with each term, and how
-//! other managers reach them.
+//! Leader-only components, which are started for each term, and request forwarding from followers to the leader.
 
 pub(crate) mod audit_forwarder;
 pub(crate) mod bootstrap;

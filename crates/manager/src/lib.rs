@@ -1,20 +1,20 @@
-//! The managers' half of a node. A specification passes through it in three steps, and each has a folder:
+//! Manager components of a node. A spec is processed in three stages, each in its own module:
 //!
-//! 1. [`control`] takes what a user wants, checks it and writes it to the store.
-//! 2. [`reconcile`] compares what is wanted with what there is, and writes tasks: which, where, with which addresses.
-//! 3. [`dispatch`] sends each node its tasks, and writes what the node reports of them.
+//! 1. [`control`] validates user requests and writes them to the store.
+//! 2. [`reconcile`] compares the desired and actual state, and creates, schedules and allocates addresses for tasks.
+//! 3. [`dispatch`] sends each node its tasks and records the reported status.
 //!
-//! These run on the leader; the store between them is replicated. Beside them are
+//! These stages run on the leader and communicate through the replicated store. The supporting modules are:
 //!
-//! - `leader`: what starts and ends with a term, and how the other managers reach the leader;
-//! - [`raft`]: this manager as a member of the group of managers;
-//! - [`identity`]: certificates, the rule for each call, the cluster's keys;
-//! - `audit`: who did what; `usage`: what it takes to run it all;
-//! - [`logs`]: logs of tasks, from their nodes to whoever reads them;
-//! - [`backup`]: snapshots by schedule, and a cluster made anew from one.
+//! - `leader`: components that run for one term, and request forwarding to the leader;
+//! - [`raft`]: this manager's membership in the Raft group;
+//! - [`identity`]: certificates, per-RPC authorization and cluster keys;
+//! - `audit`: the audit log;
+//! - `usage`: resource usage reporting;
+//! - [`logs`]: task log streaming from nodes to clients;
+//! - [`backup`]: scheduled snapshots and cluster recovery.
 //!
-//! Nothing here knows of containers or of networks in the kernel: that is the agents' half. The node crate puts the services of
-//! this crate on its listeners.
+//! Containers and kernel networking are handled by the agent. The node crate serves this crate's services on its listeners.
 #![forbid(unsafe_code)]
 
 pub mod clock;

@@ -1,8 +1,8 @@
-//! Container logs from any node: clients subscribe at the leader, the nodes concerned are asked over the stream that each
-//! agent holds open, and publish what they have.
+//! Cluster-wide container logs. Clients subscribe on the leader, which requests logs from the relevant nodes over each
+//! agent's open stream and relays the published lines.
 //!
-//! Nothing is stored here. A reader is told in words which logs cannot be read; a node that does not answer never delays it for
-//! long.
+//! Logs are not stored here. Logs that cannot be read are reported to the client as warnings, and an unresponsive node
+//! delays a subscription only briefly.
 
 mod broker;
 mod listener;

@@ -1,7 +1,7 @@
-//! A manager as the node crate sees it: started, mounted on its listeners, stopped.
+//! The manager's public interface: startup, gRPC routes and shutdown.
 //!
-//! It owns the replica, the leader's life and the way into the group. It opens no listener: the node does, and puts the
-//! [`swarm_ca::Caller`] into each request.
+//! [`Manager`] owns the Raft replica, the leadership lifecycle and the Raft join. It does not open listeners; the node
+//! does, and inserts the [`swarm_ca::Caller`] into each request.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,72 +41,72 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-/// How long the first manager may take until it leads: it has nobody to wait for.
+/// Time allowed for the first manager to become leader. It does not depend on any peer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader that goes hands over first, so that nobody waits for an election; but not for long.
+/// Timeout for the leadership transfer at shutdown, which avoids waiting for an election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a manager needs to run.
+/// Configuration for a [`Manager`].
 pub struct ManagerConfig {
-    /// This node's identity, with a manager's certificate.
+    /// The node's identity, with a manager certificate.
     pub credentials: Credentials,
-    /// Folder of the manager's own; made if missing.
+    /// Manager state directory, created if missing.
     pub state_dir: PathBuf,
-    /// `host:port` where the other managers reach this one's listener.
+    /// Address (`host:port`) advertised to other managers.
     pub advertise_addr: String,
-    /// Seals what is stored.
+    /// Keys for encryption at rest.
     pub data_keys: DataKeys,
-    /// The time of day.
+    /// Wall clock.
     pub clock: Clock,
-    /// Where managers are that have moved; shared with whatever answers [`crate::raft::discovery`] calls.
+    /// Current addresses of managers that have moved. Shared with the [`crate::raft::discovery`] RPC handler.
     pub book: AddressBook,
-    /// Keys and snapshots beside the store; `None` where only the store matters.
+    /// Key and snapshot storage. `None` disables both.
     pub storage: Option<NodeStorage>,
 }
 
-/// What a manager keeps on its node besides its store.
+/// Node-local manager storage outside the Raft store.
 #[derive(Clone)]
 pub struct NodeStorage {
-    /// Writes the keys.
+    /// Persistent storage for keys.
     pub key_store: Arc<dyn KeyStore>,
-    /// Folder of the snapshots that are made by themselves.
+    /// Directory for automatic snapshots.
     pub snapshots: PathBuf,
 }
 
-/// How it comes into its cluster.
+/// Manager startup mode.
 pub enum Mode {
-    /// As the first manager of a new one.
+    /// Start as the first manager of a new cluster.
     Bootstrap(Box<ClusterSeed>),
-    /// Through the managers at these addresses (`host:port`). Harmless if it is a member already.
+    /// Join through existing managers. No-op if this manager is already a member.
     Join {
-        /// Any of them will do.
+        /// Manager addresses (`host:port`). One reachable address is sufficient.
         remotes: Vec<String>,
     },
-    /// As the member that it was; `remotes` helps if joining was interrupted.
+    /// Restart as an existing member.
     Restart {
-        /// Any of them will do; may be empty.
+        /// Manager addresses used to resume an interrupted join. May be empty.
         remotes: Vec<String>,
     },
 }
 
-/// Why a manager does not run.
+/// Manager startup error.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
-    /// The store cannot be opened or started.
+    /// The store failed to open or start.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// No leader within the time given.
+    /// No leader was available before the timeout.
     #[error("the manager is not ready after {} s: {reason}", waited.as_secs())]
     NotReady {
-        /// How long it waited.
+        /// Time spent waiting.
         waited: Duration,
-        /// What it waits for.
+        /// Reason the manager is not ready.
         reason: String,
     },
 }
 
-/// A running manager. Clones share it.
+/// Handle to a running manager. Clones share the same state.
 #[derive(Clone)]
 pub struct Manager(Arc<Inner>);
 
@@ -114,12 +114,12 @@ struct Inner {
     replica: Replica,
     clock: Clock,
     credentials: Credentials,
-    // For requests passed on; Raft has connections of its own.
+    // Connections for forwarded requests. Raft uses separate connections.
     peers: Peers,
     announcer: Announcer,
     remotes: Remotes,
     leader_state: watch::Receiver<LeaderState>,
-    // What keeps it out of the group, in words; `None` once it is in.
+    // Reason this manager has not joined the Raft group yet; `None` once it has.
     join_status: watch::Receiver<Option<String>>,
     not_ready: NotReadyReason,
     fatal: watch::Sender<Option<String>>,
@@ -128,8 +128,8 @@ struct Inner {
     tasks: TaskTracker,
 }
 
-/// Opens the store. One that is damaged is set aside where other managers can give all of it again. This one comes back under
-/// a new Raft id then, for nobody knows what it voted for.
+/// Opens the store. A corrupted store is moved aside if other managers can replicate it again. The manager then rejoins
+/// with a new Raft ID, because its previous votes are lost.
 async fn open_store(
     config: ReplicaConfig,
     transport: Arc<PeerTransport>,
@@ -145,16 +145,20 @@ async fn open_store(
     let (from, to) = (config.dir.clone(), backup_dir.clone());
     let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
     if let Err(error) = rename_result.map_err(std::io::Error::other).flatten() {
-        return Err(StoreError::Corrupted(format!("{reason}; it could not be set aside: {error}")));
+        return Err(StoreError::Corrupted(format!(
+            "{reason}; failed to move the store aside: {error}"
+        )));
     }
     let backup_dir = backup_dir.display();
-    tracing::warn!(reason, %backup_dir, "set a damaged store aside: the other managers give it again");
+    tracing::warn!(reason, %backup_dir,
+        "moved corrupted store aside; restoring from other managers");
     Replica::open(config, transport).await
 }
 
 impl Manager {
-    /// Opens the store and starts. When bootstrapping it returns once the cluster exists; else see [`Manager::ready`],
-    /// for the other managers must be able to reach this one's listener before it can be let in.
+    /// Opens the store and starts the manager. When bootstrapping, returns once the cluster exists. Otherwise the caller
+    /// must start serving and then wait for [`Manager::ready`], because joining requires the other managers to reach
+    /// this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
         let peers = || Peers::new(config.credentials.clone(), config.book.clone());
@@ -170,7 +174,7 @@ impl Manager {
         let leader_state = watch::Sender::new(LeaderState::Unknown);
         let needs_join = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
         let join_status =
-            watch::Sender::new(needs_join.then(|| "no manager was asked yet".to_owned()));
+            watch::Sender::new(needs_join.then(|| "no manager has been contacted yet".to_owned()));
         let fatal = watch::Sender::new(None);
         let (seed, remotes) = match mode {
             Mode::Bootstrap(seed) => (Some(*seed), Vec::new()),
@@ -213,7 +217,7 @@ impl Manager {
             leader_state: manager.0.leader_state.clone(),
             peers: peers(),
         };
-        manager.supervise("scribe", manager.until_cancelled(forwarder.run()));
+        manager.supervise("audit forwarder", manager.until_cancelled(forwarder.run()));
         let limits = log_limits::run(manager.0.replica.clone());
         manager.supervise("log limits", manager.until_cancelled(limits));
         manager.sync_address_book(config.book);
@@ -225,13 +229,13 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Keeps the address book in step with the group's membership.
+    /// Keeps the address book in sync with the Raft membership.
     fn sync_address_book(&self, book: AddressBook) {
         let (mut group, cancel) = (self.0.replica.group(), self.0.cancel.clone());
         self.supervise("address book", async move {
             loop {
                 let members = group.borrow_and_update().clone();
-                // None before it is in a group.
+                // The list is empty until this manager has joined.
                 if !members.is_empty() {
                     book.sync(&members);
                 }
@@ -245,7 +249,7 @@ impl Manager {
 
     async fn bootstrap(&self) -> Result<(), ManagerError> {
         let startup = async {
-            // A first try that was interrupted has left a replica.
+            // An interrupted bootstrap may have initialized the replica already.
             if !self.0.replica.is_initialized() {
                 self.0.replica.bootstrap(new_raft_id()).await?;
             }
@@ -275,7 +279,7 @@ impl Manager {
         self.supervise("leader", terms.run());
     }
 
-    /// Lets this replica into the group, if it is not in it yet.
+    /// Joins the Raft group in the background if this replica is not a member yet.
     fn spawn_joiner(&self, state: watch::Sender<Option<String>>) {
         let joiner = crate::raft::join::Joiner {
             replica: self.0.replica.clone(),
@@ -292,7 +296,7 @@ impl Manager {
         self.supervise("replica", async move {
             match cancel.run_until_cancelled(fatal.wait_for(Option::is_some)).await {
                 Some(Ok(reason)) => Err(reason.clone().unwrap_or_default()),
-                // It, or this manager, was shut down.
+                // The replica or the manager was shut down.
                 Some(Err(_)) | None => Ok(()),
             }
         });
@@ -308,7 +312,7 @@ impl Manager {
         self.supervise("automatic snapshots", backup.run(self.0.cancel.child_token()));
     }
 
-    /// `work`, until this manager is shut down.
+    /// Wraps `future` so that it is canceled at shutdown.
     fn until_cancelled<F>(&self, future: F) -> impl Future<Output = Result<(), String>> + use<F>
     where
         F: Future<Output = Result<(), String>>,
@@ -317,7 +321,7 @@ impl Manager {
         async move { cancel.run_until_cancelled(future).await.unwrap_or(Ok(())) }
     }
 
-    /// Runs an actor; its failure or panic is this manager's end.
+    /// Spawns an actor. An error or panic in the actor is fatal for the manager.
     fn supervise(
         &self,
         name: &'static str,
@@ -329,7 +333,7 @@ impl Manager {
             let reason = match actor.await {
                 Ok(Err(reason)) => reason,
                 Ok(Ok(())) => return,
-                Err(error) => format!("the {name} has panicked: {error}"),
+                Err(error) => format!("{name} panicked: {error}"),
             };
             fatal.send_if_modified(|state| {
                 let first = state.is_none();
@@ -339,14 +343,14 @@ impl Manager {
         });
     }
 
-    /// All services, each authorised, each answered here or by the leader. For the node's listeners, which put the
-    /// [`swarm_ca::Caller`] into every request's extensions.
+    /// Returns the gRPC services, wrapped with authorization and leader forwarding. The node's listeners must insert the
+    /// [`swarm_ca::Caller`] into each request's extensions.
     pub fn routes(&self) -> Routes {
         routes::routes(&self.0)
     }
 
-    /// Waits until this manager votes, a leader is known, and it can serve. Earlier nobody may count on it: were the
-    /// others to lose one, its vote would be missing.
+    /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does
+    /// not contribute to fault tolerance.
     pub async fn ready(&self, timeout: Duration) -> Result<(), ManagerError> {
         let (mut leader_state, mut join_status) =
             (self.0.leader_state.clone(), self.0.join_status.clone());
@@ -360,12 +364,12 @@ impl Manager {
         }
     }
 
-    /// Why this manager cannot serve, as far as it knows, and what would help.
+    /// Returns the reason this manager is not ready, with a suggested fix.
     pub fn not_ready_reason(&self) -> String {
         self.0.not_ready.message()
     }
 
-    /// Looks for managers at these addresses, and goes on looking there for as long as it finds no way into the group.
+    /// Announces this manager to `addrs` and keeps retrying them until it has joined the Raft group.
     pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         let group = self.0.replica.group().borrow().clone();
         let targets = addrs.iter().map(Target::any).collect();
@@ -374,32 +378,33 @@ impl Manager {
         results
     }
 
-    /// Another manager says where it is. Believed of members only, of whom the caller must have proved to be one.
+    /// Records an address announced by another manager. Fails unless the caller is authenticated as a manager;
+    /// announcements from non-members are ignored.
     pub fn handle_announcement(&self, caller: &Caller, addr: &str) -> Result<(), tonic::Status> {
         let cluster_id = self.0.credentials.identity().cluster_id.clone();
         Authorizer::new(self.store(), cluster_id).authorize(caller, RequiredRole::Peers)?;
         let Caller::Node { node_id, .. } = caller else {
-            return Err(tonic::Status::permission_denied("only managers say where they are"));
+            return Err(tonic::Status::permission_denied("only managers can announce an address"));
         };
         let is_member = self.0.replica.group().borrow().iter().any(|m| m.node_id == *node_id);
         if is_member && self.0.announcer.book.record(node_id, addr) {
-            tracing::info!(manager = node_id, addr, "a manager has another address now");
+            tracing::info!(manager = node_id, addr, "manager address changed");
         }
         Ok(())
     }
 
-    /// Whether this manager votes, a leader is known, and it can serve.
+    /// Returns whether this manager is a voter, a leader is known and requests can be served.
     pub fn is_ready(&self) -> bool {
         self.0.join_status.borrow().is_none() && self.0.leader_state.borrow().is_known()
     }
 
-    /// Node id and address of the leader, if this manager or another leads. For `info`.
+    /// Returns the leader's node ID and address, if there is a leader. Used by `info`.
     pub fn leader(&self) -> Option<(String, String)> {
         let leader = self.0.replica.leadership().borrow().leader.clone()?;
         Some((leader.node_id, leader.addr))
     }
 
-    /// Node ids and addresses of all managers, this one among them.
+    /// Returns the node IDs and addresses of all managers, including this one.
     pub fn managers(&self) -> Vec<(String, String)> {
         let group = self.0.replica.group().borrow().clone();
         let id_and_addr = |m: Member| {
@@ -409,7 +414,7 @@ impl Manager {
         group.into_iter().map(id_and_addr).collect()
     }
 
-    /// Tells of each commit while this manager leads, until it is shut down. After a burst some may be left out.
+    /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits may be skipped after a burst.
     pub async fn watch_leader_commits(&self, mut on_commit: impl FnMut(&Commit)) {
         let (mut events, cancel) = (self.store().subscribe(), self.0.cancel.clone());
         while let Some(next) = cancel.run_until_cancelled(events.next()).await {
@@ -423,7 +428,7 @@ impl Manager {
         }
     }
 
-    /// The cluster in numbers. Costs as much as there are tasks, and looks at the disk.
+    /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
     pub fn metrics(&self) -> Metrics {
         let (replica, state) = (&self.0.replica, self.0.leader_state.borrow().clone());
         let usage = state.services().map(|s| s.dispatcher.usage().service_usage());
@@ -438,7 +443,8 @@ impl Manager {
         Metrics::collect(&replica.store().view(), &usage.unwrap_or_default(), raft)
     }
 
-    /// What the managers come to without this one, as the leader sees them; without a leader, as this one does.
+    /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the members if available,
+    /// otherwise the local view.
     pub async fn quorum_impact(&self) -> Removal {
         let local_id = self.0.credentials.identity().node_id.clone();
         let state = self.0.leader_state.borrow().clone();
@@ -452,23 +458,23 @@ impl Manager {
         Removal::new(&members, |m| m.member.node_id == local_id)
     }
 
-    /// The store as replicated here; it may lag behind the leader's.
+    /// Returns the local store replica, which may lag behind the leader.
     pub fn store(&self) -> Store {
         self.0.replica.store()
     }
 
-    /// Becomes `Some` with the reason when this manager cannot go on: the node must stop.
+    /// Returns a receiver that is set to the reason for a fatal error. The node must then shut down.
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal.subscribe()
     }
 
-    /// Ends all requests and actors, hands leadership over if it can, and closes the store.
+    /// Transfers leadership if possible, stops all requests and actors, and closes the store.
     pub async fn shutdown(&self) {
         let is_leader = self.0.replica.leadership().borrow().is_leader;
         if is_leader && self.0.replica.members().len() > 1 {
             let transfer = self.0.replica.transfer_leadership();
             if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
-                tracing::info!(%error, "leadership could not be handed over");
+                tracing::info!(%error, "failed to transfer leadership");
             }
         }
         self.0.cancel.cancel();

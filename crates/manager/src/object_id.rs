@@ -1,10 +1,10 @@
-//! Ids derived from the request that makes an object. A retry finds what the first attempt made, also under another leader, and
-//! never makes a second object.
+//! Object IDs derived from the create request. A retried request maps to the same ID, even under a new leader, so it
+//! never creates a duplicate.
 
 use aws_lc_rs::digest;
 use swarm_api::id;
 
-/// The id that belongs to a request: its name, or what is unique in it.
+/// Derives an object ID from the request ID or other bytes that are unique to the request.
 pub fn from_request(bytes: &[u8]) -> String {
     let hash = digest::digest(&digest::SHA256, bytes);
     let mut prefix = [0u8; 16];

@@ -1,5 +1,4 @@
-//! This manager as a member of the Raft group: its connections, how members are found, joined and removed, and which of
-//! them may leave.
+//! Raft group membership: peer connections, discovery, joining, removal and quorum checks.
 
 pub mod address_book;
 pub mod discovery;

@@ -1,14 +1,14 @@
-//! What the cluster is to do next. One pass decides it over one snapshot of the store, and writes it in one transaction.
+//! The reconciler. Each pass computes changes from one store snapshot and commits them in one transaction.
 //!
-//! A pass is a pure function of the view and the time, and has the same stages each time:
+//! A pass is a pure function of the view and the current time, with three stages:
 //!
-//! 1. `orchestrate` decides which tasks each service is to have: it makes tasks, restarts what ended, moves updates on, and
-//!    removes what is history.
-//! 2. `allocate` gives networks their subnets, services their virtual addresses and ports, tasks and nodes their addresses.
-//! 3. `place` puts tasks on nodes.
+//! 1. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances updates and prunes history.
+//! 2. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to tasks and nodes.
+//! 3. `schedule` assigns tasks to nodes.
 //!
-//! They work on a `Pass`, the view with what was decided so far on top, and look at the tasks of a service by `slot`. The
-//! passes never call agents: `dispatch` tells them what was written. [`run`] repeats passes on the leader as the store changes.
+//! The stages operate on a `Pass`, which overlays pending changes on the view, and group a service's tasks by `slot`.
+//! They never call agents; `dispatch` delivers the committed changes. [`run`] repeats passes on the leader as the store
+//! changes.
 
 mod allocate;
 pub(crate) mod autoscale;
@@ -48,13 +48,13 @@ use pass::Pass;
 use pass::cache::PassCache;
 use pass::scope::Scope;
 
-/// Decides over the whole view. `now_ns` is the time of the transaction that the plan goes into, nanoseconds since the
-/// epoch; `ids` names new tasks.
+/// Runs a pass over the entire view. `now_ns` is the timestamp of the plan's transaction, in nanoseconds since the
+/// epoch. `ids` generates task IDs.
 pub fn decide(view: &View, now_ns: i64, ids: &mut impl FnMut() -> String) -> Plan {
     decide_in_scope(&PassCache::new(view), now_ns, ids, &Scope::full())
 }
 
-/// Decides over what is in scope, on the view that `cache` follows.
+/// Runs a pass over `scope`, using the view of `cache`.
 fn decide_in_scope(
     cache: &PassCache,
     now: i64,
@@ -88,14 +88,14 @@ fn decide_in_scope(
     Plan { wakes, waiting, blocked, settled, postponed, ..Plan::from_pass(owned) }
 }
 
-/// Orchestrates services, the important ones first. Returns when to look again at each, and those for which there was no room
-/// in the plan.
+/// Orchestrates services in priority order. Returns each service's wake-up time and the services postponed because the
+/// plan was full.
 fn orchestrate_all(
     pass: &mut Pass<'_>,
     services: BTreeSet<String>,
 ) -> (BTreeMap<String, Option<i64>>, BTreeSet<String>) {
     let mut services: Vec<String> = services.into_iter().collect();
-    // The sort is stable: services of one priority stay in the order of their ids.
+    // The sort is stable, so services with equal priority remain in ID order.
     services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
     let mut wakes = BTreeMap::new();
     let mut services = services.into_iter();

@@ -1,5 +1,5 @@
-//! The terms of a leader by themselves, for tests that run managers by seed: on any replica, without listeners and
-//! certificates. Compiled only with the feature of this name.
+//! Exports the leadership lifecycle for seeded simulation tests, which run it on any replica without listeners or
+//! certificates. Requires the `simulation` feature.
 
 pub use crate::leader::state::{LeaderServices, LeaderState};
 pub use crate::leader::term::TermRunner;

@@ -1,5 +1,5 @@
-//! What nodes, services and tasks use, as their nodes tell it with heartbeats. It is in the leader's memory only: a new leader
-//! knows the present within seconds, and the past from its own beginning on.
+//! Resource usage of nodes, services and tasks, reported with heartbeats. The data is held only in the leader's memory:
+//! a new leader has current values within seconds, but its history starts with its term.
 
 mod history;
 
@@ -19,31 +19,31 @@ use tokio_util::sync::CancellationToken;
 use self::history::History;
 use crate::clock::Clock;
 
-/// Time between two samples.
+/// Sampling interval.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Tasks whose usage a leader hears of per second: with more than a hundred thousand, nodes measure theirs less often.
+/// Maximum rate of task samples at the leader. Above 100,000 tasks, nodes sample less often.
 const TASKS_PER_SECOND: u32 = 20_000;
-/// After so many periods, what a node told last is no longer true.
+/// Number of periods after which a node's report expires.
 const EXPIRY_PERIODS: u32 = 3;
-/// So many nodes, and as many services, have a history: 13 KB each. Of the others only the present is known.
+/// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects have only current values.
 const MAX_HISTORIES: usize = 5_000;
 
-/// Time between two measurements of the nodes.
+/// Returns the sampling interval for nodes.
 pub fn period(view: &View) -> Duration {
     let tasks = u32::try_from(view.count::<Task>()).unwrap_or(u32::MAX);
     PERIOD.max(Duration::from_secs(1) * tasks / TASKS_PER_SECOND)
 }
 
-/// What is known. Clones share it.
+/// In-memory usage records. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct UsageRecords(Arc<Mutex<Records>>);
 
 /// The large values are shared, so that API requests can take a snapshot cheaply.
 #[derive(Clone, Debug, Default)]
 struct Records {
-    /// What each node told last.
+    /// Latest report by node ID.
     reports: HashMap<String, Arc<NodeReport>>,
-    /// The sums of each service's tasks.
+    /// Total usage of each service's tasks.
     services: BTreeMap<String, UsageSample>,
     node_histories: BTreeMap<String, Arc<History>>,
     service_histories: BTreeMap<String, Arc<History>>,
@@ -53,12 +53,12 @@ struct Records {
 struct NodeReport {
     expires_at: Instant,
     node: UsageSample,
-    /// By task, with the service.
+    /// Service ID and usage by task ID.
     tasks: BTreeMap<String, (String, TaskUsage)>,
 }
 
 impl UsageRecords {
-    /// Notes what a node told at `now` of itself and of its own tasks. What it says of others does not count.
+    /// Stores a node's report, received at `now`. Tasks that are not assigned to the node are ignored.
     pub fn add_report(
         &self,
         view: &View,
@@ -78,7 +78,7 @@ impl UsageRecords {
         self.0.lock().reports.insert(node_id.to_owned(), Arc::new(report));
     }
 
-    /// Billionths of a CPU by task, for those tasks of these services that were told of lately.
+    /// Returns the CPU usage in nano-CPUs by task ID, for recently reported tasks of `services`.
     pub fn loads(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
         let (records, now) = (self.0.lock(), Instant::now());
         let report = records.reports.values().filter(|report| report.expires_at > now);
@@ -87,7 +87,7 @@ impl UsageRecords {
         selected.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
     }
 
-    /// Writes down what is used at `now`, and forgets what is gone.
+    /// Appends the current usage to the histories and drops expired reports and deleted objects.
     fn record(&self, view: &View, now: i64) {
         let mut records = self.0.lock();
         let Records { reports: report, services, node_histories, service_histories } =
@@ -105,7 +105,7 @@ impl UsageRecords {
         }
     }
 
-    /// Answers with what is known at `now`.
+    /// Builds the response to `request` at time `now`.
     pub fn query(&self, request: &GetUsageRequest, now: i64) -> GetUsageResponse {
         // Heartbeats need this lock, so the response is built from a snapshot.
         let records = self.0.lock().clone();
@@ -127,7 +127,7 @@ impl UsageRecords {
         }
     }
 
-    /// The present usage of services by their ids.
+    /// Returns the current usage by service ID.
     pub fn service_usage(&self) -> BTreeMap<String, UsageSample> {
         self.0.lock().services.clone()
     }
@@ -151,7 +151,7 @@ fn task_sample(usage: &TaskUsage) -> UsageSample {
     }
 }
 
-/// What each service's tasks use together.
+/// Sums task usage by service.
 fn sums<'a>(
     reports: impl Iterator<Item = &'a NodeReport>,
     now: i64,
@@ -159,7 +159,7 @@ fn sums<'a>(
     let mut sums: HashMap<&str, UsageSample> = HashMap::new();
     for (service, usage) in reports.flat_map(|report| report.tasks.values()) {
         let sum = sums.entry(service).or_default();
-        // A node may say anything.
+        // Reported values are untrusted and could overflow.
         sum.nano_cpus = sum.nano_cpus.saturating_add(usage.nano_cpus);
         sum.memory_bytes = sum.memory_bytes.saturating_add(usage.memory_bytes);
         sum.rx_rate = sum.rx_rate.saturating_add(usage.rx_rate);
@@ -169,7 +169,7 @@ fn sums<'a>(
     sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
 
-/// Everything since `from`, in seconds since 1970, or only the newest samples.
+/// Returns all samples since `from` (seconds since the epoch), or only the newest samples if it is `None`.
 fn series(
     newest: &BTreeMap<String, UsageSample>,
     histories: &BTreeMap<String, Arc<History>>,
@@ -194,7 +194,7 @@ fn series(
     series.filter(|series| !series.samples.is_empty()).collect()
 }
 
-/// Keeps the records until cancelled.
+/// Records usage periodically until canceled.
 pub async fn run(records: UsageRecords, store: Store, clock: Clock, term: CancellationToken) {
     while term.run_until_cancelled(sleep(PERIOD)).await.is_some() {
         records.record(&store.view(), clock.now_nanos());
@@ -211,7 +211,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    /// A store with the node `n`, which has the tasks `t1` and `t2` of the service `web`, and a task `other` elsewhere.
+    /// Returns a store with service `web`, its tasks `t1` and `t2` on node `n`, and its task `other` on another node.
     fn store() -> Store {
         let store = Store::standalone();
         let result = store.transact(0, |tx| {
@@ -245,7 +245,7 @@ mod tests {
             task_usage("t1", 3),
             task_usage("t2", 4),
             task_usage("other", 100),
-            task_usage("nobody", 100),
+            task_usage("unknown", 100),
         ];
         records.add_report(&view, "n", SECOND, node, tasks);
         records.record(&view, 2 * SECOND);

@@ -1,5 +1,5 @@
-//! Addresses as users give them: an IP address or the name of an interface, with or without port. Without one, the host's only
-//! address is found.
+//! Parses user-supplied addresses: an IP address or interface name with an optional port. If no address is specified,
+//! the host's only address is used.
 
 pub mod node;
 
@@ -7,30 +7,30 @@ use std::net::{IpAddr, SocketAddr};
 
 use nix::ifaddrs::getifaddrs;
 
-/// Port on which nodes answer each other.
+/// Default port for communication between nodes.
 pub const DEFAULT_PORT: u16 = 2377;
 
-/// Why an address cannot be used.
+/// Error returned when an address cannot be resolved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("\"{0}\" is neither an IP address nor a network interface of this host")]
     Unknown(String),
-    #[error("interface {name} has {count} addresses: give one of them")]
+    #[error("interface {name} has {count} addresses: specify one of them")]
     Interface { name: String, count: usize },
-    #[error("this host has no address that others could reach: specify one with --advertise-addr")]
+    #[error("this host has no address reachable by other nodes: specify one with --advertise-addr")]
     None,
-    #[error("this host has several addresses ({0}): specify one with --advertise-addr")]
+    #[error("this host has multiple addresses ({0}): specify one with --advertise-addr")]
     Ambiguous(String),
-    #[error("invalid port in \"{0}\": want 1 to 65535")]
+    #[error("invalid port in \"{0}\": expected a number from 1 to 65535")]
     Port(String),
     #[error("advertise address {0} must be an address that other nodes can reach")]
     Unspecified(IpAddr),
 }
 
-/// An interface's name and one of its addresses.
+/// Interface name and one of its addresses.
 pub type Interface = (String, IpAddr);
 
-/// The host's addresses, without loopback and link-local ones.
+/// Returns the host's addresses, excluding loopback and link-local addresses.
 pub fn interfaces() -> Vec<Interface> {
     let Ok(list) = getifaddrs() else { return Vec::new() };
     list.filter_map(|interface| {
@@ -74,7 +74,8 @@ pub fn parse(text: &str, interfaces: &[Interface]) -> Result<SocketAddr, Address
     }
 }
 
-/// The address that other nodes are told: `given`, else the one to listen on if it is specific, else the host's only one.
+/// Returns the address to advertise to other nodes: `explicit` if set, otherwise the listen address unless it is a
+/// wildcard, otherwise the host's only address.
 pub fn advertised(
     explicit: Option<&str>,
     listen: SocketAddr,

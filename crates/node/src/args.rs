@@ -1,4 +1,4 @@
-//! The daemon's command line. Everything has a default that suits a host with one daemon.
+//! Command-line flags of the daemon. The defaults are suitable for a host that runs a single daemon.
 
 mod docker_api;
 
@@ -14,150 +14,147 @@ pub use docker_api::{PortArg, SocketArg};
 
 use crate::image_gc::Watermarks;
 
-/// These libraries log ordinary events as warnings: each attempt to reach a node that is down, and late answers of the kernel.
-/// Their callers log what matters of it. A call that finds Raft stopped is an error for its caller only.
+/// Default log filter. These libraries log routine events as warnings, such as connection attempts to a down node and
+/// late netlink responses. Their callers log the relevant failures. A call to a stopped Raft instance is reported by its
+/// caller.
 const LOG_LEVEL: &str = "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
 
-/// Folders with certificates of registries' own authorities: ours and Docker's.
+/// Default directories of registry CA certificates, for swarmd and Docker.
 const REGISTRY_CERTS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"];
 
-/// The daemon of a host: manager and agent in one process.
+/// Node daemon that runs the manager and the agent in one process.
 #[derive(Debug, Parser)]
 #[command(name = "swarmd", version, about)]
 pub struct Args {
-    /// Persistent state: identity, store, images, containers, volumes
+    /// Directory for persistent state (identity, store, images, containers, volumes)
     #[arg(long, default_value = "/var/lib/swarmd")]
     pub state_dir: PathBuf,
-    /// Runtime state: sockets and namespaces
+    /// Directory for runtime state (sockets, namespaces)
     #[arg(long, default_value = "/run/swarmd")]
     pub run_dir: PathBuf,
-    /// Socket for swarmctl on this host
+    /// Local socket to listen on for swarmctl
     #[arg(long, default_value = "unix:///run/swarmd/swarmd.sock")]
     pub host: String,
-    /// Where other nodes reach this one, as ADDRESS:PORT to bind
+    /// Listen address for cluster traffic (format: ADDRESS:PORT)
     #[arg(long, default_value = "0.0.0.0:2377")]
     pub listen_addr: String,
-    /// Address that other nodes are told (default: the only address of this host)
+    /// Address advertised to other nodes (default: the host's only address)
     #[arg(long)]
     pub advertise_addr: Option<String>,
-    /// Address for the traffic of overlay networks (default: the advertised address)
+    /// Address for overlay network traffic (default: the advertised address)
     #[arg(long)]
     pub data_path_addr: Option<String>,
-    /// Name of this node (default: the kernel's)
+    /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,
-    /// Parent of all containers' cgroups
+    /// Parent cgroup for all containers
     #[arg(long, default_value = "swarmd")]
     pub cgroup_parent: String,
-    /// The shim binary (default: swarmd-shim beside swarmd)
+    /// Path to the shim binary (default: swarmd-shim next to swarmd)
     #[arg(long)]
     pub shim_path: Option<PathBuf>,
-    /// The program that carries encrypted networks (default: swarmd-wireguard beside swarmd)
+    /// Path to the WireGuard binary for encrypted networks (default: swarmd-wireguard next to swarmd)
     #[arg(long)]
     pub wireguard_path: Option<PathBuf>,
-    /// The program that answers containers' questions for names (default: swarmd-dns beside swarmd)
+    /// Path to the DNS server binary (default: swarmd-dns next to swarmd)
     #[arg(long)]
     pub dns_path: Option<PathBuf>,
-    /// The program that keeps the sockets of Docker's API while swarmd is restarted (default: swarmd-sockets
-    /// beside swarmd)
+    /// Path to the binary that keeps the Docker API sockets open across restarts (default: swarmd-sockets next to swarmd)
     #[arg(long)]
     pub sockets_path: Option<PathBuf>,
-    /// Where Docker's API is also served, besides docker.sock in the folder of --run-dir, unless another engine
-    /// has that path: PATH, or PATH,read-only for those who may only look (repeatable)
+    /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another engine uses the path
+    /// (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
     pub docker_api_socket: Vec<SocketArg>,
-    /// Where Docker's API is served to clients that 'swarmctl client create' made, with TLS: ADDRESS:PORT, then
-    /// ,read-only for those who may only look, and ,name=NAME for each further name or address by which clients
-    /// reach this host (repeatable)
+    /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each name= adds a hostname or
+    /// address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME]; repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub docker_api_tcp: Vec<PortArg>,
-    /// Where metrics are served for Prometheus, as ADDRESS:PORT: on a loopback address to everybody on this host,
-    /// elsewhere with TLS to clients that 'swarmctl client create' made, and to those with the token
+    /// Address of the Prometheus metrics endpoint. A loopback address requires no authentication; any other address uses
+    /// TLS and requires the token or a certificate from 'swarmctl client create'
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub metrics_addr: Option<SocketAddr>,
-    /// File with a token of at least 16 characters, for collectors of metrics that have no certificate
+    /// File containing a token of at least 16 characters for metrics collectors without a client certificate
     #[arg(long, value_name = "FILE", requires = "metrics_addr")]
     pub metrics_token_file: Option<PathBuf>,
-    /// Collector of traces that takes OTLP by HTTP, such as http://127.0.0.1:4318
+    /// URL of an OTLP/HTTP trace collector, such as http://127.0.0.1:4318
     #[arg(long, value_name = "URL", value_parser = parse_collector)]
     pub otlp: Option<String>,
-    /// Where the web page is served, with TLS, to clients that 'swarmctl client create' made: ADDRESS:PORT, then
-    /// ,name=NAME for each further name or address by which browsers reach this host. Needs a manager
+    /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each name= adds a hostname or address
+    /// to the certificate. Requires a manager (format: ADDRESS:PORT[,name=NAME])
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = docker_api::parse_ui_addr)]
     pub ui_addr: Option<PortArg>,
-    /// Label of this engine, for constraints on engine.labels (KEY=VALUE, repeatable)
+    /// Set an engine label for engine.labels constraints (format: KEY=VALUE; repeatable)
     #[arg(long = "label", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
-    /// What this node has to share out by count: KIND=NUMBER, or KIND=NAME for each piece that has a
-    /// name, such as gpu=UUID1 (repeatable)
+    /// Advertise a generic resource as KIND=NUMBER, or as KIND=NAME for each named unit, such as gpu=UUID1 (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
     pub node_generic_resource: Vec<String>,
-    /// Registry that may do without TLS or a valid certificate, as HOST[:PORT] or as a network such as
-    /// 10.0.0.0/8 for those named by address; loopback always may (repeatable)
+    /// Allow a registry without TLS or a valid certificate. Specify HOST[:PORT], or a CIDR such as 10.0.0.0/8 for
+    /// registries referenced by IP address. Loopback registries are always allowed (repeatable)
     #[arg(long, value_name = "REGISTRY")]
     pub insecure_registry: Vec<InsecureRegistry>,
-    /// Folder with the certificates of registries' own authorities, as HOST[:PORT]/NAME.crt (repeatable)
+    /// Directory of registry CA certificates, stored as HOST[:PORT]/NAME.crt (repeatable)
     #[arg(long, value_name = "DIR", default_values = REGISTRY_CERTS)]
     pub registry_certs: Vec<PathBuf>,
-    /// Where images are looked for first, as https://HOST[:PORT] for those of Docker Hub, or as
-    /// REGISTRY=https://HOST[:PORT] (repeatable)
+    /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
-    /// How full the disk may get, in percent, before images go that nothing uses and that can be fetched again, and
-    /// how full it is then left: HIGH:LOW, or off
+    /// Disk usage percentages at which removal of unused images starts and stops (HIGH:LOW, or off). Only images that
+    /// can be pulled again are removed
     #[arg(long, value_name = "HIGH:LOW", default_value = "85:75")]
     pub image_gc: Watermarks,
-    /// How log lines are written to standard error
+    /// Format of the log written to standard error
     #[arg(long, default_value = "text")]
     pub log_format: LogFormat,
-    /// What is logged: error, warn, info, debug, trace, or a tracing filter
+    /// Log level (error, warn, info, debug, trace) or a tracing filter
     #[arg(long, env = "SWARMD_LOG", default_value = LOG_LEVEL)]
     pub log_level: String,
-    /// Make this manager the only one of its cluster, when the others are lost for good. It keeps all
-    /// state. Does so once: a second start with it is refused
+    /// Force a new single-manager cluster from the current state after the other managers are permanently lost. A second
+    /// start with this flag is rejected
     #[arg(long)]
     pub force_new_cluster: bool,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
 
-/// Commands that need no daemon. Users run them through swarmctl.
+/// Offline commands that do not require a running daemon. Invoked through swarmctl.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Recover a cluster on this node
     #[command(hide = true)]
     Recover(RecoverArgs),
-    /// Show what a snapshot holds
+    /// Display the contents of a snapshot
     #[command(hide = true)]
     Inspect(InspectArgs),
 }
 
-/// Flags of `recover`.
+/// Options for `recover`.
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
-    /// A snapshot, or the state folder of a manager
+    /// Path to a snapshot or a manager's state directory
     #[arg(long)]
     pub from: PathBuf,
-    /// File with the recovery key or the unlock key (default: asked for when needed)
+    /// File containing the recovery key or unlock key (default: prompt if required)
     #[arg(long)]
     pub key_file: Option<PathBuf>,
-    /// Only show what would be done
+    /// Show the planned changes without applying them
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long)]
     pub yes: bool,
 }
 
-/// Flags of `inspect`.
+/// Options for `inspect`.
 #[derive(Debug, clap::Args)]
 pub struct InspectArgs {
-    /// The snapshot
+    /// Path to the snapshot
     pub file: PathBuf,
-    /// File with the recovery key (default: asked for when needed)
+    /// File containing the recovery key (default: prompt if required)
     #[arg(long)]
     pub key_file: Option<PathBuf>,
-    /// For programs
+    /// Print the output as JSON
     #[arg(long)]
     pub json: bool,
 }
@@ -169,18 +166,18 @@ pub enum LogFormat {
 }
 
 impl Args {
-    /// The hostname that the node tells the cluster.
+    /// Returns the hostname reported to the cluster.
     pub fn node_name(&self) -> String {
         self.hostname.clone().unwrap_or_else(kernel_hostname)
     }
 
-    /// Whether clients from other machines connect, for whom the node needs a certificate with its names.
+    /// Returns whether the node serves remote clients, which requires a server certificate.
     pub fn serves_clients(&self) -> bool {
         let serves_metrics = self.metrics_addr.is_some_and(|address| !address.ip().is_loopback());
         serves_metrics || !self.docker_api_tcp.is_empty()
     }
 
-    /// The ports on which other machines are answered, besides that of the cluster.
+    /// Returns the non-loopback listening ports, excluding the cluster port.
     pub fn client_ports(&self) -> Vec<u32> {
         let addresses = self.docker_api_tcp.iter().chain(&self.ui_addr).map(|port| port.address);
         let remote =
@@ -194,12 +191,12 @@ impl Args {
         ports.flat_map(|port| port.names.clone()).collect()
     }
 
-    /// Labels by key. The last one of a key wins.
+    /// Returns the labels by key. The last value of a repeated key takes precedence.
     pub fn label_map(&self) -> BTreeMap<String, String> {
         self.labels.iter().cloned().collect()
     }
 
-    /// How registries may be reached: the engine's defaults and the flags together.
+    /// Returns the registry configuration: the engine's defaults combined with the flags.
     pub fn registry_access(&self) -> RegistryAccess {
         let mut access = RegistryAccess::default();
         access.insecure.extend(self.insecure_registry.iter().cloned());
@@ -208,7 +205,8 @@ impl Args {
         access
     }
 
-    /// The path of a program of the daemon's: `given` by `flag`, or `name` beside the daemon's own.
+    /// Returns the path of a helper binary: `explicit` if set with `flag`, otherwise `name` in the directory of the
+    /// daemon binary. Fails if the path does not exist.
     pub fn helper_path(
         &self,
         explicit: Option<&PathBuf>,
@@ -221,7 +219,7 @@ impl Args {
         };
         anyhow::ensure!(
             path.exists(),
-            "{} does not exist: give its path with {flag}",
+            "{} does not exist: specify its path with {flag}",
             path.display()
         );
         Ok(path)
@@ -231,13 +229,13 @@ impl Args {
 fn parse_collector(text: &str) -> Result<String, String> {
     match text.strip_prefix("http://") {
         Some(host) if !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(format!("want http://HOST:PORT of a collector near by, not \"{text}\"")),
+        _ => Err(format!("invalid collector URL \"{text}\": expected http://HOST:PORT")),
     }
 }
 
 fn parse_label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("want KEY=VALUE, not \"{text}\"")),
+        _ => Err(format!("invalid label \"{text}\": expected KEY=VALUE")),
     }
 }

@@ -1,4 +1,4 @@
-//! Where the containers of this host's users and the node's agent meet: in networks of the cluster.
+//! Connects standalone containers to cluster networks through the node's agent.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,7 @@ use swarm_standalone::Containers;
 use swarm_standalone::cluster::{AttachError, ClusterAttachment, ClusterNetwork, ClusterNetworks};
 use tonic::Code;
 
-/// Networks of the cluster for the containers of users.
+/// Adapter that provides cluster networks to standalone containers.
 pub struct ClusterAttachments(pub Attachments);
 
 impl ClusterNetworks for ClusterAttachments {
@@ -23,7 +23,8 @@ impl ClusterNetworks for ClusterAttachments {
         Box::pin(async move {
             let allocation =
                 attachments.attach(to_proto(attachment), dns).await.map_err(to_join_error)?;
-            let invalid = || AttachError::Rejected(format!("address {}", allocation.address));
+            let invalid =
+                || AttachError::Rejected(format!("invalid address {}", allocation.address));
             to_cluster_network(&allocation).ok_or_else(invalid)
         })
     }
@@ -66,7 +67,7 @@ fn to_join_error(error: AttachmentError) -> AttachError {
     }
 }
 
-/// The network as containers know it, with the address there.
+/// Converts an allocation to the standalone container's network and its address in that network.
 fn to_cluster_network(allocation: &Allocation) -> Option<(ClusterNetwork, Ipv4Addr)> {
     let (network, address) = (&allocation.network, allocation.address.parse().ok()?);
     let NetworkAssignment { subnet, extra_subnets, spec, .. } = &**network;
@@ -85,18 +86,19 @@ fn to_cluster_network(allocation: &Allocation) -> Option<(ClusterNetwork, Ipv4Ad
     Some((cluster_network, address))
 }
 
-/// Takes containers out of networks of the cluster that have lost their place there. Never ends.
+/// Disconnects containers from cluster networks when their attachments are revoked. Never returns.
 pub async fn handle_revocations(attachments: Attachments, containers: Containers) {
     loop {
         for (attachment, reason) in attachments.wait_revoked().await {
             let ProtoAttachment { container_id, network_id, name, .. } = attachment;
             tracing::warn!(
                 container = %name, network = %network_id, reason,
-                "a container leaves a network of the cluster"
+                "disconnecting container from cluster network"
             );
             if let Err(error) = containers.force_detach(&container_id, &network_id).await {
-                tracing::warn!(container = %name, %error, "could not take a container out");
-                // It has gone meanwhile.
+                tracing::warn!(container = %name, %error,
+                    "failed to disconnect container from cluster network");
+                // The container has already been removed.
                 attachments.detach(&container_id, Some(&network_id));
             }
         }

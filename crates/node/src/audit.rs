@@ -21,9 +21,9 @@ use tonic::codegen::http::Request;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a call waits for its event to be reported first. A node must be able to leave without a manager.
+/// Timeout for reporting an event before its call is served. A node must be able to leave without a manager.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long events wait for a session. `init`, `join` and `unlock` may return before the session starts.
+/// Timeout for a session to become available. `init`, `join` and `unlock` may return before the session starts.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node's queue of audit events. Clones share it.
@@ -106,7 +106,7 @@ impl NodeAudit {
             timeout(limit, AuditClient::new(connection.channel).report_audit_events(request)).await;
         let is_accepted = matches!(result, Ok(Ok(_)));
         if !is_accepted {
-            tracing::debug!(?result, "could not report audit events");
+            tracing::debug!(?result, "failed to report audit events");
             self.recorder.requeue(events, dropped);
         }
         is_accepted

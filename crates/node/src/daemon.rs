@@ -1,5 +1,5 @@
-//! The daemon from start to end: it opens the host's engine and state, continues the node's membership in a cluster, if there
-//! is one, and serves root on this host until it is told to stop.
+//! Daemon lifecycle: opens the engine and the state directory, resumes the cluster membership if there is one, and
+//! serves the local API until shutdown.
 
 use std::sync::Arc;
 
@@ -32,22 +32,24 @@ use crate::server::router::Router;
 use crate::server::{bind_local, serve_local, socket_path};
 use crate::ui;
 
-/// Services of the local socket that need no manager.
+/// Services on the local socket that do not require a manager.
 const LOCAL_SERVICES: [&str; 4] =
     ["/swarm.v1.NodeControl/", "/swarm.v1.NodeEngine/", "/swarm.v1.Images/", "/swarm.v1.Volumes/"];
 
-/// Runs the daemon until `cancel`, or until it cannot go on.
+/// Runs the daemon until it is canceled or a fatal error occurs.
 pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<()> {
     let host = Arc::new(Host::open(args, budgets, cancel.clone()).await?);
     let path = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
-    let listener = bind_local(&path).await.with_context(|| format!("bind {}", path.display()))?;
+    let listener =
+        bind_local(&path).await.with_context(|| format!("failed to bind {}", path.display()))?;
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let routes = local_routes(&host, &membership);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
     let router = router.with_metrics(host.rpc_metrics.clone()).with_audit(host.audit.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
-    let containers =
-        open_standalone_containers(&host).await.context("containers of this host's users")?;
+    let containers = open_standalone_containers(&host)
+        .await
+        .context("failed to restore standalone containers")?;
     containers.resume().await;
     let revocations = handle_revocations(host.attachments.clone(), containers.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(revocations));
@@ -57,10 +59,11 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     metrics::serve(&host, &membership).await?;
     let docker = DockerApi::serve(&host, router.clone(), containers.clone()).await?;
     ui::serve(&host, router.clone()).await?;
-    // Whoever gets an answer here finds Docker's sockets too. Until then, connections wait.
+    // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
+    // wait in the backlog.
     let (engine, budgets) = (host.engine.clone(), host.budgets.clone());
     let serving = tokio::spawn(serve_local(listener, engine, router, budgets, cancel.clone()));
-    tracing::info!(socket = %path.display(), "swarmd is up");
+    tracing::info!(socket = %path.display(), "swarmd started");
     let relocation = tokio::spawn({
         let membership = membership.clone();
         async move { membership.watch_host_addresses().await }
@@ -75,8 +78,8 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     let has_containers =
         membership.member().await.is_some() || host.engine.list().iter().any(is_running);
     membership.stop().await;
-    relocation.await.context("follow the host's addresses")?;
-    serving.await.context("local socket")?;
+    relocation.await.context("host address monitor failed")?;
+    serving.await.context("local socket server failed")?;
     docker.finish(has_containers).await?;
     containers.finish().await;
     let _ = std::fs::remove_file(&path);
@@ -86,7 +89,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     }
 }
 
-/// Takes over the containers that belong to no task.
+/// Restores the standalone containers.
 async fn open_standalone_containers(host: &Arc<Host>) -> Result<Containers> {
     let net_host = host.clone();
     let net = move || -> BoxFuture<'static, Result<NodeNet, String>> {
@@ -128,7 +131,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>) -> Routes {
     routes.routes()
 }
 
-/// Gives the image fetcher of whatever membership there is when it is asked for.
+/// Returns a callback that provides the image fetcher of the current membership.
 fn fetcher_source(membership: &Arc<Membership>) -> FetcherSource {
     let membership = membership.clone();
     Arc::new(move || membership.try_member().map(|member| member.fetcher()))

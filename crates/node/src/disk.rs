@@ -1,5 +1,5 @@
-//! Watches how much room the disks of this node have left: logs a warning before they are full, tells the managers through the
-//! agent, and keeps the reserve for writes that must not fail.
+//! Monitors free disk space. Logs a warning before a disk fills up, reports disk pressure to the managers through the
+//! agent, and maintains the space reserved for critical writes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use swarm_disk::{DiskSpace, Level, refill};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks at the disks: short enough to see a disk that fills by 100 MB a second before it is full.
+/// Polling interval. Short enough to detect a disk filling at 100 MB/s before it is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Watches the disks of these folders until cancelled. The receiver has the room of the disk with the least.
+/// Monitors the filesystems of `dirs` until canceled. The receiver reports the filesystem under the most pressure.
 pub fn watch(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskPressure> {
     let (sender, receiver) = watch::channel(DiskPressure::default());
     tokio::spawn(async move {
@@ -38,11 +38,11 @@ pub fn watch(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<D
     receiver
 }
 
-/// The room of the fullest disk. Refills reserves where there is room again.
+/// Returns the free space of the fullest filesystem, and refills reserves where possible.
 fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     let mut disks = BTreeMap::new();
     for dir in dirs {
-        // A folder that does not exist yet will be on the disk of another one, or be mounted before it is used.
+        // A missing directory will either share a filesystem with another entry or be mounted before use.
         if let Ok(metadata) = dir.metadata() {
             disks.entry(metadata.dev()).or_insert(dir);
         }
@@ -51,7 +51,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
         if let Err(error) = refill(dir) {
             tracing::debug!(
                 dir = %dir.display(), %error,
-                "could not refill the reserve of a disk"
+                "failed to refill disk reserve"
             );
         }
     }
@@ -59,7 +59,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     spaces.min_by_key(|space| (Reverse(space.level()), space.free))
 }
 
-/// Tells of another level, or of a quarter less or more than was told last, not of every byte.
+/// Returns whether the pressure level changed or, under pressure, the free space changed by more than 25% since the last report.
 fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
     let Some(reported) = reported else { return true };
     let changed = space.free.abs_diff(reported.free) > reported.free / 4;
@@ -80,17 +80,15 @@ fn log_change(reported: Option<&DiskSpace>, space: &DiskSpace) {
     let previous = reported.map_or(Level::Normal, DiskSpace::level);
     match space.level() {
         level if level == previous => {}
-        Level::Normal => tracing::info!(available = %space, "the disk has room again"),
-        Level::Warning => tracing::warn!(available = %space, "the disk is filling up"),
+        Level::Normal => tracing::info!(available = %space, "disk pressure cleared"),
+        Level::Warning => tracing::warn!(available = %space, "disk space is low"),
         Level::Critical => {
             tracing::warn!(
                 available = %space,
-                "the disk is short of room: images and container logs are refused"
+                "disk space is critically low; rejecting images and container logs"
             );
         }
-        Level::Full => {
-            tracing::error!(available = %space, "the disk is full: everything new is refused")
-        }
+        Level::Full => tracing::error!(available = %space, "disk is full; rejecting all new data"),
     }
 }
 
@@ -105,7 +103,10 @@ mod tests {
     #[test]
     fn reports_level_changes_and_large_differences() {
         assert!(should_report(None, &space(9000)));
-        assert!(!should_report(Some(&space(9000)), &space(3000)), "nobody has to care");
+        assert!(
+            !should_report(Some(&space(9000)), &space(3000)),
+            "changes without pressure should not be reported"
+        );
         assert!(should_report(Some(&space(9000)), &space(1500)));
         assert!(!should_report(Some(&space(1500)), &space(1400)));
         assert!(should_report(Some(&space(1500)), &space(1000)));

@@ -1,5 +1,4 @@
-//! Docker's API on this host: what the daemon says of itself there, and the sockets and ports on which it is served. The ports
-//! are `swarmctl`'s too.
+//! Serves the Docker API on this host's sockets and ports. The ports also serve `swarmctl`.
 
 pub mod certificate;
 mod host_socket;
@@ -35,20 +34,20 @@ use crate::server::clients::{AcceptedConnection, ClientService};
 use crate::server::router::Router;
 use crate::state::settings::Settings;
 
-/// Connections of `swarmctl` that wait to be served after their handshake.
+/// Maximum number of `swarmctl` connections queued after their handshake.
 const ACCEPT_QUEUE_SIZE: usize = 64;
 
-/// Docker's API while it is served.
+/// Handle to the running Docker API server.
 pub struct DockerApi {
     serving: JoinSet<()>,
     sockets: Sockets,
 }
 
 impl DockerApi {
-    /// Serves it on all sockets until the host is cancelled. Calls for the cluster go to `router`, as root's on this host.
+    /// Serves the API on all sockets until the host is canceled. Cluster requests are sent to `router` as the local root user.
     pub async fn serve(host: &Host, router: Router, containers: Containers) -> Result<Self> {
         let system_info =
-            system_info::collect(host).await.context("gather what Docker's clients ask for")?;
+            system_info::collect(host).await.context("failed to collect system information")?;
         let local = router.clone().map_request(|mut request: Request<Body>| {
             request.extensions_mut().insert(Caller::Local);
             request
@@ -57,10 +56,13 @@ impl DockerApi {
         let api =
             Api::new(client, host.engine.clone(), containers, system_info, host.cancel.clone());
         let handler = ApiServer::new(api, client_factory(router.clone()));
-        host.docker.set(handler.clone()).map_err(|_| anyhow!("Docker's API is served twice"))?;
+        host.docker
+            .set(handler.clone())
+            .map_err(|_| anyhow!("Docker API server is already running"))?;
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
         let ports = open_ports(host, sender).await?;
-        let (sockets, listeners) = Sockets::open(host).await.context("sockets of Docker's API")?;
+        let (sockets, listeners) =
+            Sockets::open(host).await.context("failed to open Docker API sockets")?;
         let (mut serving, cancel) = (JoinSet::new(), &host.cancel);
         if !ports.is_empty() {
             let calls = ClientService { router, session: host.session.subscribe() };
@@ -71,10 +73,10 @@ impl DockerApi {
         Ok(Self { serving, sockets })
     }
 
-    /// Waits until all requests have ended. The sockets stay if containers of this node may have them.
+    /// Waits for all requests to complete. The sockets are retained if containers on this node may have them mounted.
     pub async fn finish(mut self, has_containers: bool) -> Result<()> {
         while let Some(result) = self.serving.join_next().await {
-            result.context("Docker's API")?;
+            result.context("Docker API server failed")?;
         }
         self.sockets.wait_handed_over().await;
         if !has_containers {
@@ -85,14 +87,14 @@ impl DockerApi {
 }
 
 fn serve(serving: &mut JoinSet<()>, listener: impl Listener, handler: &ApiServer, host: &Host) {
-    // Only accepting happens there. Each connection moves to the pool of its caller.
+    // Only the accept loop runs on this pool. Each connection moves to the pool of its caller.
     let runtime = host.budgets.runtime(Pool::Admin);
     serving.spawn_on(handler.clone().serve(listener, host.cancel.clone()), runtime);
 }
 
-/// Lets clients of Docker's API speak with the cluster in their own names.
+/// Returns a factory for cluster clients that act on behalf of a Docker API user.
 fn client_factory(router: Router) -> ClientFactory {
-    // Services of gRPC are not `Sync`: the lock is held only to clone them.
+    // gRPC services are not `Sync`. The lock is only held to clone the router.
     let router = Mutex::new(router);
     Arc::new(move |user: &User| {
         let (client_id, remote_addr) = (user.client.id.clone(), user.remote_addr);
@@ -105,26 +107,27 @@ fn client_factory(router: Router) -> ClientFactory {
     })
 }
 
-/// HOST:PORT by which clients reach this node, as the managers are told.
+/// Returns the `HOST:PORT` client addresses of this node that are reported to the managers.
 pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
     let host = settings.advertise_addr.rsplit_once(':').map_or("", |(host, _)| host);
     args.docker_api_tcp.iter().flat_map(|port| port.addresses(host)).collect()
 }
 
-/// Opens the ports that the command line names. They let clients in as soon as the node is in a cluster; those that are
-/// `swarmctl` go to `calls`.
+/// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl` connections are sent to
+/// `calls`.
 async fn open_ports(host: &Host, calls: mpsc::Sender<AcceptedConnection>) -> Result<Vec<Port>> {
     let mut ports = Vec::new();
     for port in &host.args.docker_api_tcp {
         let listener = TcpListener::bind(port.address).await;
-        let listener = listener.with_context(|| format!("--docker-api-tcp {}", port.address))?;
+        let listener = listener
+            .with_context(|| format!("failed to bind --docker-api-tcp {}", port.address))?;
         let (tls, session) = (host.api_tls.subscribe(), host.session.subscribe());
         ports.push(Port::new(listener, port.access, tls, session, calls.clone(), &host.budgets));
     }
     Ok(ports)
 }
 
-/// Gets this node a certificate for ports of clients, if it has any, and renews it.
+/// Spawns a task that obtains and renews the server certificate, if the node serves remote clients.
 pub fn spawn_certificate_renewer(host: &Host) {
     if host.args.serves_clients() {
         let names = host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect();

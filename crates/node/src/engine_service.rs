@@ -1,5 +1,5 @@
-//! Docker's Engine API of this node, for managers and for users of this host: each call carries one connection. Clients from
-//! other machines get what their role allows, whichever way they come.
+//! Proxies this node's Docker Engine API over gRPC for managers and local users. Each call carries one connection.
+//! Remote clients are limited by their role, whether they connect directly or through a manager.
 
 use std::io;
 use std::pin::Pin;
@@ -20,32 +20,32 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
 
-/// What Docker's clients are answered on this node, once it is known.
+/// Docker API handler, set once the server has started.
 pub type HandlerCell = Arc<OnceLock<ApiServer>>;
 
-/// Serves [`NodeEngine`].
+/// Implementation of the [`NodeEngine`] gRPC service.
 pub struct EngineService {
     handler: HandlerCell,
     callers: Callers,
-    /// What the managers say.
+    /// Provides the current managers and API clients.
     session: watch::Receiver<SessionState>,
 }
 
-/// Who may connect.
+/// Callers that are allowed to connect.
 enum Callers {
-    /// Root on this host, and clients.
+    /// The local root user and API clients.
     Users,
-    /// The managers that this node was told of, and node `own_id`, which is this one.
+    /// The current managers and this node, identified by `local_id`.
     Managers { local_id: String },
 }
 
 impl EngineService {
-    /// For the socket of this host, and its ports for clients.
+    /// Creates the service for the local socket and the client ports.
     pub fn for_users(handler: HandlerCell, session: watch::Receiver<SessionState>) -> Self {
         Self { handler, callers: Callers::Users, session }
     }
 
-    /// For other nodes. Node `own_id` is this one.
+    /// Creates the service for other nodes. `local_id` is this node's ID.
     pub fn for_managers(
         handler: HandlerCell,
         local_id: String,
@@ -54,7 +54,8 @@ impl EngineService {
         Self { handler, callers: Callers::Managers { local_id }, session }
     }
 
-    /// The client who asks, himself or by a manager; `None` if it is root or a manager itself.
+    /// Authorizes the request and returns the API client that sent it, directly or through a manager. Returns `None` if
+    /// the caller is root or a manager acting on its own behalf.
     fn authorize<T>(&self, request: &Request<T>) -> Result<Option<User>, Status> {
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
@@ -63,7 +64,9 @@ impl EngineService {
             (Some(Caller::Client { client_id }), Callers::Users) => {
                 Impersonation { client_id: client_id.clone(), source_addr }
             }
-            (_, Callers::Users) => return Err(Status::permission_denied("only root may do this")),
+            (_, Callers::Users) => {
+                return Err(Status::permission_denied("this operation requires root"));
+            }
             (caller, Callers::Managers { local_id }) => {
                 self.authorize_manager(caller.unwrap_or(&Caller::Anonymous), local_id)?;
                 let Some(on_behalf) = Impersonation::from_request(request) else { return Ok(None) };
@@ -76,17 +79,17 @@ impl EngineService {
         Ok(Some(User { client: client.ok_or_else(unknown)?, remote_addr: on_behalf.source_addr }))
     }
 
-    /// Refuses all but the present managers. The certificate is not enough, because a demoted manager still has it.
+    /// Denies all callers except current managers. The certificate is not sufficient, because a demoted manager still has it.
     fn authorize_manager(&self, caller: &Caller, local_id: &str) -> Result<(), Status> {
         let Caller::Node { node_id, role: NodeRole::Manager, .. } = caller else {
-            return Err(Status::permission_denied("only managers may reach a node's containers"));
+            return Err(Status::permission_denied("only managers may access a node's containers"));
         };
         let state = self.session.borrow();
         let mut managers = state.message.iter().flat_map(|message| &message.managers);
         if node_id == local_id || managers.any(|manager| manager.node_id == *node_id) {
             return Ok(());
         }
-        let message = format!("node {node_id} is not among the managers that this node knows");
+        let message = format!("node {node_id} is not a known manager");
         Err(Status::permission_denied(message))
     }
 }
@@ -100,7 +103,7 @@ impl NodeEngine for EngineService {
         request: Request<Streaming<EngineChunk>>,
     ) -> Result<Response<Self::ConnectEngineStream>, Status> {
         let user = self.authorize(&request)?;
-        let starting = || Status::unavailable("the daemon of this node is starting");
+        let starting = || Status::unavailable("the daemon on this node is still starting");
         let handler = self.handler.get().ok_or_else(starting)?.clone();
         let (writer, messages) = outgoing();
         let disconnected = CancellationToken::new();
@@ -119,8 +122,8 @@ impl NodeEngine for EngineService {
     }
 }
 
-/// What a client sends. After its end, the next read waits until the client has gone, and fails then: whoever is still working
-/// for it hears of that.
+/// Reader for the client's stream. After EOF, the next read waits for the client to disconnect and then fails, which
+/// notifies handlers that are still running.
 struct DisconnectReader<R> {
     reader: R,
     is_eof: bool,

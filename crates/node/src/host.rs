@@ -1,5 +1,5 @@
-//! What a daemon has of its host, whether its node is in a cluster or not: flags, folders and disks, the container engine,
-//! and the routes of the manager.
+//! Host resources that are independent of cluster membership: flags, directories, disks, the container engine and the
+//! manager's routes.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -28,62 +28,62 @@ use crate::server::rpc_metrics::RpcMetrics;
 use crate::state::StateDir;
 use crate::traces::Traces;
 
-/// The shim's name beside the daemon's own binary.
+/// Name of the shim binary, located next to the daemon binary.
 const SHIM_BINARY: &str = "swarmd-shim";
-/// Folders of the run folder, one for each resolver: that of tasks ends with the node's membership.
+/// Runtime subdirectories of the two DNS servers. The server for tasks stops when the node leaves the cluster.
 pub const TASK_DNS_DIR: &str = "names";
 pub const STANDALONE_DNS_DIR: &str = "names-of-users";
-/// Folders of the run folder: of containers, of Docker's API for tasks, of names, and of networks.
+/// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
 const PRIVATE_DIRS: [&str; 5] = ["containers", "docker", TASK_DNS_DIR, STANDALONE_DNS_DIR, "net"];
-/// Error of calls for a manager while the node is in no cluster.
+/// Error for manager requests while the node is not in a cluster.
 pub const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"swarmctl init\" or \
      \"swarmctl join\" to connect this node to swarm and try again.";
-/// Error of calls for a manager while the daemon stops.
+/// Error for manager requests while the daemon is stopping.
 pub const STOPPING: &str = "swarmd is stopping on this node";
 
-/// The parts of a daemon that outlive memberships.
+/// Daemon components that outlive cluster memberships.
 pub struct Host {
     pub args: Args,
-    /// Resources that the node offers by count.
+    /// Generic resources advertised by the node.
     pub generic_resources: Vec<GenericResource>,
     pub engine: Engine,
     pub state: StateDir,
     pub manager_routes: ManagerRoutes,
-    /// What the managers tell this node; nothing while it is in no cluster.
+    /// Session with the managers. Empty while the node is not in a cluster.
     pub session: watch::Sender<SessionState>,
-    /// What this node has to do while it is in a cluster.
+    /// Tasks and networks assigned to this node while it is in a cluster.
     pub local_state: watch::Sender<Option<LocalState>>,
-    /// Becomes `Some` with the reason when the daemon must end.
+    /// Set to the reason when a fatal error requires the daemon to exit.
     pub fatal: watch::Sender<Option<String>>,
-    /// Containers of this host's users in networks of the cluster.
+    /// Attachments of standalone containers to cluster networks.
     pub attachments: Attachments,
-    /// The data plane, once somebody has needed it (see the module `network`).
+    /// Data plane, initialized on first use by the `network` module.
     pub net: OnceCell<NodeNet>,
-    /// What Docker's clients are answered, once it is known.
+    /// Docker API handler, set once the server has started.
     pub docker: HandlerCell,
-    /// What the node's disks have left.
+    /// Disk pressure of the node.
     pub disk: watch::Receiver<DiskPressure>,
-    /// The TLS of ports for clients from other machines; nothing while the node is in no cluster.
+    /// TLS configuration of the remote client ports, or `None` while the node is not in a cluster.
     pub api_tls: watch::Sender<Option<ApiTls>>,
-    /// Where traces go.
+    /// Trace exporter.
     pub traces: Traces,
-    /// The calls that this node was asked.
+    /// Metrics of the calls served by this node.
     pub rpc_metrics: RpcMetrics,
     /// The budgets of all callers, and the threads that serve them.
     pub budgets: Budgets,
     /// Audit events of the calls that this node serves itself.
     pub audit: NodeAudit,
-    /// Ends the daemon.
+    /// Stops the daemon when canceled.
     pub cancel: CancellationToken,
-    /// Keeps other daemons from the state folder as long as it is open.
+    /// Lock that prevents other daemons from using the state directory.
     _lock: File,
 }
 
 impl Host {
-    /// Takes over the state folder and the containers in it. Fails if another daemon uses the folder.
+    /// Opens the state directory and restores its containers. Fails if another daemon is using the directory.
     pub async fn open(args: Args, budgets: Budgets, cancel: CancellationToken) -> Result<Self> {
         let generic_resources = resource::parse_advertised(&args.node_generic_resource)
-            .context("--node-generic-resource")?;
+            .context("invalid --node-generic-resource")?;
         let session = watch::Sender::default();
         let mut registries = args.registry_access();
         registries.trusted = registry::lookup(session.subscribe());
@@ -96,16 +96,17 @@ impl Host {
         };
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
-            create_private_dir(dir).with_context(|| format!("prepare {}", dir.display()))?;
+            create_private_dir(dir)
+                .with_context(|| format!("failed to prepare {}", dir.display()))?;
         }
-        // Users of the group docker get to the socket in it.
+        // Members of the `docker` group must be able to reach the socket in this directory.
         fs::set_permissions(&args.run_dir, Permissions::from_mode(0o711))
-            .with_context(|| format!("open {}", args.run_dir.display()))?;
+            .with_context(|| format!("failed to set permissions of {}", args.run_dir.display()))?;
         let dir = args.state_dir.clone();
         let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
-        let engine = Engine::open(config).await.context("open the container engine")?;
+        let engine = Engine::open(config).await.context("failed to open the container engine")?;
         let state = StateDir::new(&args.state_dir);
-        // The replicated store may be on a disk of its own.
+        // The Raft store may be on a separate disk.
         let disks = vec![args.state_dir.clone(), state.raft()];
         Ok(Self {
             disk: disk::watch(disks, cancel.clone()),
@@ -130,7 +131,7 @@ impl Host {
         })
     }
 
-    /// Ends the daemon when a part of it fails for good; whoever supervises the daemon starts it anew.
+    /// Stops the daemon when a component fails permanently, so that the service manager can restart it.
     pub fn exit_on_failure(&self, mut failed: watch::Receiver<Option<String>>) {
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
@@ -141,7 +142,7 @@ impl Host {
     }
 }
 
-/// Only root may look in: below are programs of other users and the environments of tasks.
+/// Creates a directory that only root can access, because it contains other users' executables and task environments.
 fn create_private_dir(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o700))

@@ -1,5 +1,5 @@
-//! Removes images when the disk fills up: those that nothing uses and that can be fetched again, the one first that was not used
-//! for longest. So a node that runs many versions of its services need not be looked after.
+//! Image garbage collection. When disk usage is high, removes unused images that can be pulled again, least recently
+//! used first. This keeps old service versions from filling the disk.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -11,12 +11,12 @@ use swarm_disk::DiskSpace;
 use swarm_engine::Engine;
 use swarm_engine::image::GcCandidate;
 
-/// Time between two looks at the disk: an image of some gigabytes takes longer to come.
+/// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// An image that came or was used within this time stays: whoever fetched it is about to run it, or will again.
+/// Minimum time since an image was pulled or used before it can be removed. More recent images are likely to be needed.
 const MIN_AGE: Duration = Duration::from_secs(3600);
 
-/// How full the disk is when images go, and when that ends, in percent. None: they never go by themselves.
+/// Disk usage percentages at which garbage collection starts and stops. `None` disables it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks(Option<(u64, u64)>);
 
@@ -33,14 +33,15 @@ impl FromStr for Watermarks {
         });
         let invalid = || {
             format!(
-                "want HIGH:LOW in percent, the first one higher, as 85:75, or off; not \"{text}\""
+                "invalid watermarks \"{text}\": expected off or HIGH:LOW percentages with HIGH \
+                 greater than LOW, such as 85:75"
             )
         };
         Ok(Self(Some(parsed.ok_or_else(invalid)?)))
     }
 }
 
-/// Looks after the disk of `folder` for ever.
+/// Runs garbage collection for the filesystem that contains `dir` until dropped.
 pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
     let Watermarks(Some((high, low))) = watermarks else { return };
     let mut last_used = HashMap::new();
@@ -52,12 +53,12 @@ pub async fn run(engine: Engine, watermarks: Watermarks, dir: PathBuf) {
             continue;
         }
         if let Err(error) = collect(&engine, &dir, low, &mut last_used, now).await {
-            tracing::warn!(%error, "could not remove images that nothing uses");
+            tracing::warn!(%error, "failed to remove unused images");
         }
     }
 }
 
-/// Removes images one by one until the disk is less full than `low`.
+/// Removes images one at a time until disk usage is below `low` percent.
 async fn collect(
     engine: &Engine,
     dir: &Path,
@@ -71,20 +72,17 @@ async fn collect(
         if disk_usage_percent(dir).await < low {
             break;
         }
-        // A container may have been made of it by now.
+        // A container may have been created from the image since it was listed.
         let in_use = images_in_use(engine);
         if !in_use.contains(&candidate.id) {
             engine.images().remove(&candidate.digest, true, in_use).await?;
-            tracing::info!(
-                image = candidate.id,
-                "removed an image that nothing uses: the disk fills up"
-            );
+            tracing::info!(image = candidate.id, "removed unused image to free disk space");
         }
     }
     Ok(())
 }
 
-/// Those that may go, the one first that was not used for longest.
+/// Returns the images that are old enough to remove, least recently used first.
 fn eviction_order(
     mut candidates: Vec<GcCandidate>,
     last_used: &HashMap<String, SystemTime>,
@@ -101,12 +99,12 @@ fn eviction_order(
     candidates
 }
 
-/// Ids of the images that containers have, also those that have ended.
+/// Returns the IDs of the images used by containers, including stopped containers.
 fn images_in_use(engine: &Engine) -> HashSet<String> {
     engine.list().into_iter().map(|container| container.image_id).collect()
 }
 
-/// How full the disk is. Nothing goes if that cannot be found out.
+/// Returns the disk usage in percent, or 0 on error so that no images are removed.
 async fn disk_usage_percent(dir: &Path) -> u64 {
     let dir = dir.to_owned();
     let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;

@@ -1,12 +1,12 @@
-//! `swarmd`: the daemon of a node, with its manager and its agent. Reads the command line, runs the daemon, and ends it on
-//! SIGTERM or SIGINT. Containers go on without it.
+//! `swarmd`, the node daemon, which runs the manager and the agent. Parses the command line and runs until SIGTERM or
+//! SIGINT. Containers keep running after the daemon exits.
 //!
-//! - `daemon` is the life of the process, from start to end; `host` what it has of its host.
-//! - `membership` is the node in a cluster: joining, being a member, leaving.
-//! - `metrics` are numbers about the node and the cluster for other programs, `traces` what became of a change.
-//! - `network` is the data plane, which containers have with and without a cluster.
-//! - `server` has the listeners, `node_service` what root on this host may ask of the node.
-//! - `state` is the folder in which the node remembers its cluster; `recover` makes a cluster anew from it.
+//! - `daemon`: process startup and shutdown. `host`: host resources.
+//! - `membership`: joining, participating in and leaving a cluster.
+//! - `metrics`: node and cluster metrics. `traces`: traces of cluster changes.
+//! - `network`: the data plane, available with or without a cluster.
+//! - `server`: listeners. `node_service`: the node's local administration API.
+//! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
 #![forbid(unsafe_code)]
 
 mod address;
@@ -41,8 +41,8 @@ use tracing_subscriber::EnvFilter;
 
 use crate::args::{Args, Command, LogFormat};
 
-/// Idle threads for blocking work are kept this long. If there were none while the host can start no threads, the next blocking
-/// call would panic.
+/// Keep-alive time of idle blocking threads. Without an idle thread, a blocking call panics if the host cannot spawn new
+/// threads.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
 fn main() -> ExitCode {
@@ -51,9 +51,9 @@ fn main() -> ExitCode {
         eprintln!("swarmd: invalid --log-level \"{}\": {error}", args.log_level);
         return ExitCode::from(64);
     }
-    // A core dump would write the keys and secrets in this process's memory to the disk.
+    // A core dump would write in-memory keys and secrets to disk.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
-        tracing::warn!(%error, "could not turn off core dumps, which would hold keys");
+        tracing::warn!(%error, "failed to disable core dumps, which may contain keys");
     }
     if let Some(command) = &args.command {
         return exit_code(run_command(&args, command));
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = %format!("{error:#}"), "swarmd ends with an error");
+            tracing::error!(error = %format!("{error:#}"), "swarmd exited with an error");
             ExitCode::FAILURE
         }
     }
@@ -86,11 +86,11 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
 
 fn run(args: Args) -> anyhow::Result<()> {
     if let Err(error) = swarm_engine::ulimit::raise_open_files() {
-        tracing::warn!(%error, "could not raise the limit of open files");
+        tracing::warn!(%error, "failed to raise open file limit");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()?;
-    // Declared last, so dropped first: their tasks use sockets that are registered with the main runtime.
+    // Declared last so that they are dropped first, because their tasks use sockets registered with the main runtime.
     let api_runtimes = Runtimes::start(THREAD_KEEP_ALIVE)?;
     let budgets = Budgets::new(&api_runtimes, runtime.handle().clone());
     let cancel = CancellationToken::new();
@@ -103,7 +103,7 @@ fn run(args: Args) -> anyhow::Result<()> {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            tracing::info!("stopping on a signal");
+            tracing::info!("received signal; shutting down");
             on_signal.cancel();
         });
         daemon::run(args, budgets, cancel).await
@@ -113,7 +113,7 @@ fn run(args: Args) -> anyhow::Result<()> {
 fn init_logging(args: &Args) -> Result<(), tracing_subscriber::filter::ParseError> {
     let filter = EnvFilter::try_new(&args.log_level)?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A line that cannot be written is lost. Reporting that on the same output would panic.
+    // Ignore write errors, because reporting them on the same output would panic.
     let log = log.log_internal_errors(false);
     match args.log_format {
         LogFormat::Text => log.with_ansi(false).init(),

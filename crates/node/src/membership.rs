@@ -1,6 +1,6 @@
-//! This node's membership in a cluster: `join` gets it in, `member` is what it does there, `leave` gets it out.
+//! Cluster membership of this node: `join` enters a cluster, `member` runs the node in it, and `leave` exits it.
 //!
-//! There is at most one membership. While the keys on the disk are locked, the node only waits for `unlock`.
+//! A node has at most one membership. While its keys are locked, the node only waits for `unlock`.
 
 mod announce;
 mod certificate;
@@ -28,19 +28,19 @@ use crate::recover::force;
 use crate::state::StateDir;
 use crate::state::settings::Settings;
 
-/// The place of the node's membership.
+/// Holds the node's current membership, if any.
 pub struct Membership {
     pub host: Arc<Host>,
-    /// The lock is held while a membership begins or ends.
+    /// Locked while a membership starts or stops.
     member: Mutex<Option<Member>>,
     /// Set while the node waits for the unlock key.
     locked: parking_lot::Mutex<Option<LockedState>>,
 }
 
 impl Membership {
-    /// Continues the membership that the disk tells of, if there is one.
+    /// Resumes the membership stored on disk, if any.
     pub async fn resume(host: Arc<Host>) -> Result<Self> {
-        force::finish(&host.state).context("finish making a new cluster")?;
+        force::finish(&host.state).context("failed to complete --force-new-cluster")?;
         if host.args.force_new_cluster {
             force_new_cluster(&host).await?;
         }
@@ -53,63 +53,65 @@ impl Membership {
                     let member = Member::resume(host, identity, settings).await?;
                     *membership.member.lock().await = Some(member);
                 }
-                None => tracing::warn!("this manager is locked and waits for 'swarmctl unlock'"),
+                None => tracing::warn!("manager is locked; run 'swarmctl unlock' to unlock it"),
             },
             (None, None) => {}
-            // An init or join was cut off before anything referred to its files.
-            _ => host.state.wipe().context("remove what an interrupted init or join left")?,
+            // An init or join was interrupted before its files were used.
+            _ => {
+                host.state.wipe().context("failed to clean up after an interrupted init or join")?
+            }
         }
         Ok(membership)
     }
 
-    /// Ends what the membership runs here. Containers go on, and the next daemon continues the membership.
+    /// Stops the membership's services. Containers keep running, and the next daemon resumes the membership.
     pub async fn stop(&self) {
         if let Some(member) = self.member.lock().await.take() {
             member.stop().await;
         }
     }
 
-    /// Waits while a membership begins or ends.
+    /// Returns the current member, waiting if a membership is starting or stopping.
     pub async fn member(&self) -> Option<Member> {
         self.member.lock().await.clone()
     }
 
-    /// As [`Self::member`], but `None` while a membership begins or ends.
+    /// Like [`Self::member`], but returns `None` instead of waiting.
     pub fn try_member(&self) -> Option<Member> {
         self.member.try_lock().ok()?.clone()
     }
 
-    /// Continues the membership after its files were unlocked or changed.
+    /// Resumes the membership after its files were unlocked or modified.
     async fn reload(&self) -> Result<Member> {
         let state = &self.host.state;
-        let settings = state.settings().context("load the settings")?;
+        let settings = state.settings().context("failed to load node settings")?;
         let settings = settings.context("the node's settings are missing")?;
-        match state.identity().context("load the identity")? {
+        match state.identity().context("failed to load node identity")? {
             Some(StoredIdentity::Unlocked(identity)) => {
                 Member::resume(&self.host, *identity, settings).await
             }
             Some(StoredIdentity::Locked(_)) => anyhow::bail!("this node is locked"),
-            None => anyhow::bail!("this node is in no cluster"),
+            None => anyhow::bail!("this node is not part of a cluster"),
         }
     }
 }
 
-/// Reads the identity and the settings. If a member has lost one of them, the error says what to do.
+/// Loads the identity and the settings. If a member is missing either, the error includes recovery instructions.
 fn load(state: &StateDir) -> Result<(Option<StoredIdentity>, Option<Settings>)> {
     let dir = state.root().display();
     let remedy = || {
         format!(
-            "this node cannot go on as the member that it was: put the file back from a copy, or \
-             move {dir} away, start swarmd and join again ('swarmd recover' if no other manager \
-             is left)"
+            "failed to resume cluster membership: restore the file from a backup, or move {dir} \
+             aside, restart swarmd and join again (run 'swarmd recover' if no other manager \
+             remains)"
         )
     };
     let identity = state.identity().with_context(remedy)?;
     let settings = state.settings().with_context(remedy)?;
     let missing = match (&identity, &settings) {
         _ if !state.has_membership() => return Ok((identity, settings)),
-        (None, _) => "its identity is missing",
-        (_, None) => "its settings are missing",
+        (None, _) => "node identity is missing",
+        (_, None) => "node settings are missing",
         _ => return Ok((identity, settings)),
     };
     Err(anyhow::anyhow!("{missing} in {dir}").context(remedy()))

@@ -1,8 +1,8 @@
-//! Numbers about the node, and on managers about the cluster, for Prometheus and whatever else understands OpenMetrics. They are
-//! put together when somebody asks for them.
+//! OpenMetrics (Prometheus) exporter for node metrics and, on managers, cluster metrics. Metrics are collected on each scrape.
 //!
-//! - [`metric`]: a metric and its format; [`node`] and [`cluster`]: all that there are.
-//! - [`port`]: who may ask, and how.
+//! - [`metric`]: the metric type and its text encoding.
+//! - [`node`] and [`cluster`]: metric definitions.
+//! - [`server`]: the HTTP endpoint and its authentication.
 
 mod cluster;
 mod events;
@@ -25,14 +25,14 @@ use self::server::MetricsServer;
 use crate::host::Host;
 use crate::membership::{Member, Membership};
 
-/// Puts the numbers together.
+/// Collects metrics for a scrape.
 struct Exporter {
     host: Arc<Host>,
     membership: Arc<Membership>,
     events: EventCounts,
 }
 
-/// Serves the numbers where the command line says so, until the host is cancelled.
+/// Serves metrics on `--metrics-addr`, if specified, until the host is canceled.
 pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()> {
     let Some(address) = host.args.metrics_addr else { return Ok(()) };
     let server = MetricsServer::bind(host, address).await;
@@ -46,7 +46,7 @@ pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()>
 }
 
 impl Exporter {
-    /// All metrics as text.
+    /// Collects all metrics and encodes them as text.
     async fn scrape(&self) -> Result<String> {
         let member = self.membership.try_member();
         let manager = match &member {
@@ -56,7 +56,7 @@ impl Exporter {
         let node = self.node_metrics(member.as_ref()).await?;
         let collection =
             swarm_budget::spawn_blocking(move || manager.map(|manager| manager.metrics()));
-        let cluster = collection.await.context("count what the cluster has")?;
+        let cluster = collection.await.context("failed to collect cluster metrics")?;
         Ok(render(&node, cluster.as_ref())?)
     }
 
@@ -115,7 +115,7 @@ fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> 
     counts
 }
 
-/// Nodes that are no managers know nothing of the cluster.
+/// Encodes the metrics. `cluster` is `None` on workers.
 fn render(node: &NodeMetrics, cluster: Option<&Metrics>) -> Result<String, std::fmt::Error> {
     let mut metrics = node.metrics();
     metrics.extend(cluster.into_iter().flat_map(cluster::metrics));

@@ -1,5 +1,7 @@
-//! The node's data plane and the programs beside it. Containers of tasks share it with those of the host's own users, who need
-//! no cluster: it is opened when somebody needs it first, and stays.
+//! The node's data plane and its helper processes.
+//!
+//! Tasks share the data plane with standalone containers, which do not require a cluster. It is initialized on first use
+//! and remains open afterwards.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,33 +15,35 @@ use crate::args::LogFormat;
 use crate::host::Host;
 use crate::state::settings::Settings;
 
-/// Name of the tunnel's program, beside the daemon's own.
+/// Name of the WireGuard binary, located next to the daemon binary.
 const WIREGUARD_BINARY: &str = "swarmd-wireguard";
-/// Name of the resolver's program, beside the daemon's own.
+/// Name of the DNS server binary, located next to the daemon binary.
 const DNS_BINARY: &str = "swarmd-dns";
-/// Where no other node reaches this one, while it is in no cluster.
+/// Underlay address used outside a cluster. It is unreachable from other nodes.
 const STANDALONE_UNDERLAY: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// The data plane of a member of a cluster, which the other nodes reach as its settings say.
+/// Opens the data plane for a cluster member and applies the data path address from `settings`.
 pub async fn open_for_member(host: &Host, settings: &Settings) -> Result<NodeNet> {
-    let address = settings.data_path_addr.parse().context("data path address")?;
+    let address = settings.data_path_addr.parse().context("invalid data path address")?;
     let net = open(host, address, settings.data_path_port).await?;
-    net.set_data_path(address, settings.data_path_port).await.context("data path address")?;
+    net.set_data_path(address, settings.data_path_port)
+        .await
+        .context("failed to set data path address")?;
     Ok(net)
 }
 
-/// The data plane as it is. A manager that waits for its key is a member too, whose tasks go on.
+/// Opens the data plane with the stored settings, if any. A locked manager is still a member, and its tasks keep running.
 pub async fn open_for_host(host: &Host) -> Result<NodeNet> {
-    match host.state.settings().context("settings of this node")? {
+    match host.state.settings().context("failed to read node settings")? {
         Some(settings) => {
-            let address = settings.data_path_addr.parse().context("data path address")?;
+            let address = settings.data_path_addr.parse().context("invalid data path address")?;
             open(host, address, settings.data_path_port).await
         }
         None => open(host, STANDALONE_UNDERLAY, VXLAN_PORT).await,
     }
 }
 
-/// Has no other node reach the data plane any more.
+/// Resets the data path so that other nodes can no longer reach the data plane.
 pub async fn reset_data_path(net: &NodeNet) -> Result<(), NetError> {
     net.set_data_path(STANDALONE_UNDERLAY, VXLAN_PORT).await
 }
@@ -58,18 +62,18 @@ async fn open(host: &Host, underlay: IpAddr, vxlan_port: u16) -> Result<NodeNet>
             tunnel: helper_command(host, tunnel),
             host_netns: None,
         };
-        NodeNet::open(config).await.context("open the node's networks")
+        NodeNet::open(config).await.context("failed to initialize node networking")
     });
     init.await.cloned()
 }
 
-/// The process that resolves names for the containers of one kind, whose folder this is.
+/// Returns the DNS server process configuration for one kind of container. `dir` is its subdirectory in the run directory.
 pub fn dns_config(host: &Host, dir: &str) -> Result<DnsProcessConfig> {
     let path = host.args.helper_path(host.args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
     Ok(DnsProcessConfig { command: helper_command(host, path), dir: host.args.run_dir.join(dir) })
 }
 
-/// The command line of a program that logs as the daemon does.
+/// Builds the command line for a helper process with the daemon's log level and format.
 fn helper_command(host: &Host, binary: PathBuf) -> Vec<OsString> {
     let log_format = match host.args.log_format {
         LogFormat::Text => "text",

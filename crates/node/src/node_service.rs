@@ -1,4 +1,4 @@
-//! What root on this host may ask of the node itself: info, init, join, leave, unlock, diagnose.
+//! The local node API for root on this host: info, init, join, leave, unlock and diagnose.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use tonic::{Request, Response, Status};
 use crate::host::STOPPING;
 use crate::membership::{LOCKED, LockedState, Member, Membership, with_default_port};
 
-/// Addresses in one search for managers: more managers than any cluster has.
+/// Maximum number of addresses in a manager discovery request. Exceeds any realistic manager count.
 const MAX_ADDRESSES: usize = 16;
 
-/// Serves [`NodeControl`].
+/// Implementation of the [`NodeControl`] service.
 pub struct NodeService {
     membership: Arc<Membership>,
 }
@@ -63,7 +63,7 @@ impl NodeControl for NodeService {
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
         audit::set_object(&request, |_| self.audited_name());
-        // In a task of its own: a client that goes away must not leave half a cluster behind.
+        // Spawn a task so that a client disconnect cannot leave a partially initialized cluster.
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.init(request).await });
         let node_id = task.await.map_err(join_error)??;
@@ -107,7 +107,8 @@ impl NodeControl for NodeService {
         let listing =
             tokio::task::spawn_blocking(move || swarm_manager::backup::schedule::list(&dir));
         let snapshots = listing.await.map_err(join_error)?;
-        let snapshots = snapshots.map_err(|e| Status::internal(format!("list snapshots: {e}")))?;
+        let snapshots =
+            snapshots.map_err(|e| Status::internal(format!("failed to list snapshots: {e}")))?;
         Ok(Response::new(ListSnapshotsResponse { snapshots }))
     }
 
@@ -124,7 +125,10 @@ impl NodeControl for NodeService {
     ) -> Result<Response<SetManagersResponse>, Status> {
         let addrs = request.into_inner().addrs;
         if addrs.is_empty() || addrs.len() > MAX_ADDRESSES {
-            let message = format!("{} addresses: want 1 to {MAX_ADDRESSES}", addrs.len());
+            let message = format!(
+                "invalid number of addresses ({}): expected 1 to {MAX_ADDRESSES}",
+                addrs.len()
+            );
             return Err(Status::invalid_argument(message));
         }
         let addrs: Vec<String> = addrs.iter().map(|addr| with_default_port(addr)).collect();
@@ -157,13 +161,13 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
     } else if !is_connected {
         let addrs = settings.managers.join(", ");
         info.error = format!(
-            "no manager has answered yet (asked {addrs}); if they have other addresses now, name \
-             one with 'swarmctl cluster set-managers ADDRESS'"
+            "no manager has responded yet (tried {addrs}); if their addresses have changed, \
+             specify one with 'swarmctl cluster set-managers ADDRESS'"
         );
     }
     if let Some(reason) = session.removed {
         info.set_state(LocalState::Error);
-        info.error = format!("{reason}: run 'swarmctl leave', then it may join again");
+        info.error = format!("{reason}: run 'swarmctl leave' before joining again");
     }
     info.node_id.clone_from(&identity.node_id);
     info.cluster_id.clone_from(&identity.cluster_id);
@@ -187,12 +191,12 @@ fn to_probe_result(result: AnnounceResult) -> ManagerProbeResult {
     let is_manager = result.is_manager();
     let (node_id, error) = match result.response {
         Ok(response) if is_manager => (response.node_id, String::new()),
-        Ok(_) => (String::new(), "the node there is no manager".into()),
+        Ok(_) => (String::new(), "node is not a manager".into()),
         Err(reason) => (String::new(), reason),
     };
     ManagerProbeResult { addr: result.target.addr, node_id, error }
 }
 
 fn join_error(error: tokio::task::JoinError) -> Status {
-    Status::internal(format!("the operation was cut off: {error}"))
+    Status::internal(format!("operation was interrupted: {error}"))
 }

@@ -1,6 +1,7 @@
-//! A cluster recovered on this node without a daemon: `swarmd recover`, which `swarmctl cluster
-//! recover` runs, and making the only manager of the node that holds the last of the state
-//! (`--force-new-cluster`). What was there is moved aside, never changed.
+//! Offline cluster recovery.
+//!
+//! Implements `swarmd recover` (invoked by `swarmctl cluster recover`) and `--force-new-cluster`, which turns a
+//! surviving manager into the only manager. Existing state is renamed as a backup and is never modified.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,20 +24,20 @@ pub mod prompt;
 mod report;
 mod source;
 
-/// File in a state folder that is locked by whoever uses the folder.
+/// Lock file held by the process that uses a state directory.
 const LOCK_FILE: &str = "daemon.lock";
 
-/// Longest wait for the lock: a daemon that was just killed may have a child that holds it until it runs its program.
+/// Timeout for acquiring the lock. A child of a recently killed daemon can hold the lock until it calls `exec`.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause between two attempts to get the lock.
+/// Delay between attempts to acquire the lock.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Keeps other daemons, and recovery, from `state_dir` as long as the returned file is open. Blocks.
+/// Locks `state_dir` against other daemons and recovery until the returned file is closed. Blocks the calling thread.
 pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
     fs::create_dir_all(state_dir)?;
     let path = state_dir.join(LOCK_FILE);
     let file = File::options().create(true).append(true).open(&path);
-    let file = file.with_context(|| format!("open {}", path.display()))?;
+    let file = file.with_context(|| format!("failed to open {}", path.display()))?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
@@ -45,16 +46,16 @@ pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
                 std::thread::sleep(LOCK_RETRY_DELAY);
             }
             Err(fs::TryLockError::WouldBlock) => {
-                bail!("a swarmd is running on {}: stop it first", state_dir.display())
+                bail!("swarmd is already running on {}: stop it first", state_dir.display())
             }
             Err(fs::TryLockError::Error(error)) => {
-                return Err(error).with_context(|| format!("lock {}", path.display()));
+                return Err(error).with_context(|| format!("failed to lock {}", path.display()));
             }
         }
     }
 }
 
-/// `swarmd recover`.
+/// Runs `swarmd recover`.
 pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
     let _lock = lock_state_dir(&args.state_dir)?;
     let local = StateDir::new(&args.state_dir);
@@ -69,15 +70,18 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
         return Ok(());
     }
     if !options.yes && !prompt::confirm("Recover the cluster on this node?")? {
-        bail!("nothing was changed");
+        bail!("recovery canceled; no changes were applied");
     }
     let existing = subject.filter(|subject| subject.node_id == manager.node_id);
     install_state(&local, &recovered, &manager, &settings, existing.is_some(), now)?;
-    writeln!(io::stdout(), "\nRecovered. Start swarmd on this node: it is the only manager.")?;
+    writeln!(
+        io::stdout(),
+        "\nCluster recovered. Start swarmd on this node; it is now the only manager."
+    )?;
     Ok(())
 }
 
-/// Opens a snapshot with the key that this node remembers, or with one that is given.
+/// Opens a snapshot with the recovery key stored on this node or a key provided by the user.
 pub fn open_snapshot(
     local: &StateDir,
     file: &Path,
@@ -86,7 +90,7 @@ pub fn open_snapshot(
     source::read_snapshot(local, file, key_file)
 }
 
-/// Describes what a snapshot holds, as text or as JSON.
+/// Formats a summary of a snapshot as text or JSON.
 pub fn describe(recovered: &RecoveredState, file: &str, json: bool) -> String {
     if json {
         format!("{}\n", report::snapshot_json(recovered, file))
@@ -95,7 +99,7 @@ pub fn describe(recovered: &RecoveredState, file: &str, json: bool) -> String {
     }
 }
 
-/// Reads from the certificate here which node this is; `None` if there is no certificate.
+/// Reads the subject of the local node certificate. Returns `None` if there is no certificate.
 fn read_subject(local: &StateDir) -> Result<Option<CertificateSubject>> {
     Ok(local.identity()?.map(|stored| match stored {
         StoredIdentity::Locked(subject) => subject,
@@ -107,8 +111,8 @@ fn read_subject(local: &StateDir) -> Result<Option<CertificateSubject>> {
     }))
 }
 
-/// Chooses the node that the manager will be: the one that runs here already, so that its containers go on; else the one that
-/// the state belonged to; else a new one.
+/// Selects the identity of the recovered manager. Prefers the existing local node, so that its containers keep running,
+/// then the node that the state belonged to, and finally a new node.
 fn new_manager(
     args: &Args,
     recovered: &RecoveredState,
@@ -128,8 +132,10 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
     let interfaces = interfaces();
     let listen = address::parse(&args.listen_addr, &interfaces)?;
     let advertise_addr = args.advertise_addr.as_deref();
-    let advertise_addr = advertise_addr
-        .context("--advertise-addr is needed: where the other nodes reach this one")?;
+    let advertise_addr = advertise_addr.context(
+        "--advertise-addr is required: specify the address at which other nodes can reach \
+             this node",
+    )?;
     let advertise = address::advertised(Some(advertise_addr), listen, &interfaces)?;
     let data_path = match &args.data_path_addr {
         Some(text) => address::parse(text, &interfaces)?.ip(),
@@ -147,7 +153,7 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
     })
 }
 
-/// Writes the new folder beside the old one, then puts it in its place.
+/// Writes the recovered state to a staging directory, then renames it over the state directory.
 fn install_state(
     local: &StateDir,
     recovered: &RecoveredState,
@@ -157,12 +163,12 @@ fn install_state(
     now: SystemTime,
 ) -> Result<()> {
     let staging = StateDir::at(sibling_path(local.root(), "new"));
-    // An earlier attempt may have been cut off.
+    // Remove leftovers from an interrupted attempt.
     staging.wipe()?;
     let data_keys = staging.data_keys()?;
     let identity = restore(recovered, manager, &staging.raft(), &data_keys, now)?;
     if same_node {
-        // With the agent's files, the containers here go on.
+        // Keep the agent state so that local containers keep running.
         copy_tree(&local.agent(), &staging.agent())?;
     }
     staging.save_settings(settings)?;
@@ -170,7 +176,7 @@ fn install_state(
     if local.root().exists() {
         let backup = backup_path(local.root(), now)?;
         swarm_disk::rename(local.root(), &backup)?;
-        writeln!(io::stdout(), "What was here is kept in {}.", backup.display())?;
+        writeln!(io::stdout(), "The previous state was moved to {}.", backup.display())?;
     }
     Ok(swarm_disk::rename(staging.root(), local.root())?)
 }
@@ -179,29 +185,30 @@ fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(format!("{CLUSTER_DIR}.{suffix}"))
 }
 
-/// A name beside `path` that nothing has yet.
+/// Returns an unused, timestamped backup path next to `path`.
 fn backup_path(path: &Path, now: SystemTime) -> Result<PathBuf> {
     let seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-    let name = path.file_name().context("a folder with a name")?.to_string_lossy().into_owned();
+    let name =
+        path.file_name().context("path has no directory name")?.to_string_lossy().into_owned();
     let path = path.with_file_name(format!("{name}.before-{seconds}"));
-    ensure!(!path.exists(), "{} exists: try again", path.display());
+    ensure!(!path.exists(), "{} already exists: try again", path.display());
     Ok(path)
 }
 
-/// Copies plain files and folders. Does nothing if `from` does not exist.
+/// Recursively copies regular files and directories. Succeeds without copying if `from` does not exist.
 fn copy_tree(from: &Path, to: &Path) -> Result<()> {
     if !from.exists() {
         return Ok(());
     }
     fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from).with_context(|| format!("read {}", from.display()))? {
+    for entry in fs::read_dir(from).with_context(|| format!("failed to read {}", from.display()))? {
         let entry = entry?;
         let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
         if kind.is_dir() {
             copy_tree(&entry.path(), &target)?;
         } else if kind.is_file() {
             fs::copy(entry.path(), &target)
-                .with_context(|| format!("copy {}", entry.path().display()))?;
+                .with_context(|| format!("failed to copy {}", entry.path().display()))?;
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! The cluster's own registry as this node uses it, by the managers' last word. Every node publishes its port, so it is reached
-//! on the loopback address.
+//! Resolves the cluster registry from the latest session message. Every node publishes the registry port, so the
+//! registry is reached on the loopback address.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use swarm_agent::session_state::SessionState;
 use swarm_engine::image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
 use tokio::sync::watch;
 
-/// None while the node is in no cluster, or in one without a registry.
+/// Returns a lookup for the cluster registry. Lookups fail if the node is not in a cluster or the cluster has no registry.
 pub fn lookup(session: watch::Receiver<SessionState>) -> TrustedRegistries {
     TrustedRegistries::new(Arc::new(move |host| find(&session.borrow(), host)))
 }

@@ -28,18 +28,18 @@ use crate::server::grpc::Http2;
 use crate::server::peer::Peer;
 use crate::server::router::Router;
 
-/// Pause after a failed accept: it would fail again at once, for example while no file descriptor is free.
+/// Delay after a failed `accept`, because an immediate retry would fail again, for example if file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The path in `unix:///path`.
+/// Parses a `unix:///path` host and returns the socket path.
 pub fn socket_path(host: &str) -> Result<PathBuf, String> {
     match host.strip_prefix("unix://") {
         Some(path) if path.starts_with('/') => Ok(PathBuf::from(path)),
-        _ => Err(format!("invalid host \"{host}\": want unix:///PATH")),
+        _ => Err(format!("invalid host \"{host}\": expected unix:///PATH")),
     }
 }
 
-/// Binds a socket for root on this host. The socket of a daemon that was killed is replaced, that of a running one is not.
+/// Binds a Unix socket for root on this host. Replaces a stale socket, and fails if another daemon is listening on it.
 pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
@@ -57,7 +57,8 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// The next connection of a process that may use the local socket. A container may if it may do everything by Docker's API.
+/// Accepts the next connection from a process that is permitted to use the local socket. A container is permitted only
+/// if it has full Docker API access.
 async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<(UnixStream, Peer)> {
     loop {
         let (stream, _) = listener.accept().await?;
@@ -69,7 +70,7 @@ async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<(U
     }
 }
 
-/// Serves `router` on the local socket until cancelled.
+/// Serves `router` on the local socket until canceled.
 pub async fn serve_local(
     listener: UnixListener,
     engine: Engine,
@@ -82,7 +83,7 @@ pub async fn serve_local(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "could not accept a connection on the local socket");
+                tracing::warn!(%error, "failed to accept connection on local socket");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }

@@ -1,7 +1,6 @@
-//! The folder in which a node remembers its cluster: its settings, in the vault its identity and keys, and the folders of
-//! the manager and the agent.
+//! The node's cluster state directory: settings, the vault with the identity and keys, and the manager and agent subdirectories.
 //!
-//! All calls block.
+//! All functions perform blocking I/O.
 
 pub mod data_keys;
 pub mod file;
@@ -21,11 +20,11 @@ use crate::state::settings::Settings;
 use crate::state::vault::{Vault, VaultError};
 
 const RECOVERY_FILE: &str = "recovery.key";
-/// Name of the folder within the daemon's state folder.
+/// Name of the cluster directory within the daemon's state directory.
 pub const CLUSTER_DIR: &str = "cluster";
 const CERTIFICATES_DIR: &str = "certificates";
 
-/// The cluster folder. Clones share the vault's state.
+/// Handle to the cluster directory. Clones share the vault state.
 #[derive(Clone)]
 pub struct StateDir {
     root: PathBuf,
@@ -33,12 +32,12 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// The cluster folder within the daemon's state folder.
+    /// Returns the cluster directory within the daemon's state directory.
     pub fn new(state_dir: &Path) -> Self {
         Self::at(state_dir.join(CLUSTER_DIR))
     }
 
-    /// Uses `root` itself as the cluster folder.
+    /// Uses `root` as the cluster directory.
     pub fn at(root: PathBuf) -> Self {
         let vault =
             Vault::new(&root, &root.join(CERTIFICATES_DIR), &[data_keys::FILE, RECOVERY_FILE]);
@@ -53,7 +52,7 @@ impl StateDir {
         &self.vault
     }
 
-    /// The node's identity; `None` if it is in no cluster.
+    /// Loads the node identity. Returns `None` if the node is not in a cluster.
     pub fn identity(&self) -> Result<Option<StoredIdentity>, VaultError> {
         self.vault.identity()
     }
@@ -62,32 +61,32 @@ impl StateDir {
         self.vault.save_identity(identity)
     }
 
-    /// Saves the roots that `identity` trusts, and nothing else of it.
+    /// Saves only the trusted root CA certificates of `identity`.
     pub fn save_roots(&self, identity: &Identity) -> Result<(), CaError> {
         identity.save_roots(&self.root.join(CERTIFICATES_DIR))
     }
 
-    /// Folder of the snapshots that the manager makes by schedule.
+    /// Returns the directory for scheduled snapshots.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snapshots")
     }
 
-    /// Folder of the replicated store.
+    /// Returns the directory of the Raft store.
     pub fn raft(&self) -> PathBuf {
         self.root.join("raft")
     }
 
-    /// File with the addresses of managers that moved.
+    /// Returns the path of the file that records changed manager addresses.
     pub fn addresses(&self) -> PathBuf {
         self.root.join("addresses")
     }
 
-    /// Folder of the agent.
+    /// Returns the agent's state directory.
     pub fn agent(&self) -> PathBuf {
         self.root.join("agent")
     }
 
-    /// `None` if the node is in no cluster.
+    /// Loads the node settings. Returns `None` if the node is not in a cluster.
     pub fn settings(&self) -> io::Result<Option<Settings>> {
         Settings::load(&self.root)
     }
@@ -96,12 +95,13 @@ impl StateDir {
         settings.save(&self.root)
     }
 
-    /// Whether a membership has begun here. What an `init` or `join` that was cut off earlier has left can be deleted.
+    /// Returns whether the node has started a membership. If not, any files are leftovers of an interrupted `init` or
+    /// `join` and can be deleted.
     pub fn has_membership(&self) -> bool {
         self.agent().exists() || self.root.join(data_keys::FILE).exists()
     }
 
-    /// The keys that encrypt the store; made when there are none.
+    /// Returns the store encryption keys, creating them if necessary.
     pub fn data_keys(&self) -> Result<DataKeys, VaultError> {
         match self.existing_data_keys()? {
             Some(keys) => Ok(keys),
@@ -109,24 +109,24 @@ impl StateDir {
         }
     }
 
-    /// The keys that encrypt the store; `None` if there are none yet.
+    /// Returns the store encryption keys, or `None` if they have not been created.
     pub fn existing_data_keys(&self) -> Result<Option<DataKeys>, VaultError> {
         Ok(DataKeyFile::read(&self.vault)?.map(|file| file.keys))
     }
 
-    /// The key that opens the cluster's snapshots, as the managers told last.
+    /// Returns the snapshot recovery key last received from the managers.
     pub fn recovery_key(&self) -> Result<Option<RecoveryKey>, VaultError> {
         let Some(bytes) = self.vault.read(RECOVERY_FILE)? else { return Ok(None) };
-        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_FILE} is damaged"));
+        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_FILE} is corrupt"));
         RecoveryKey::from_slice(&bytes).map(Some).ok_or_else(corrupt)
     }
 
-    /// Saves the key that opens the cluster's snapshots.
+    /// Saves the snapshot recovery key.
     pub fn save_recovery_key(&self, key: &RecoveryKey) -> Result<(), VaultError> {
         match self.recovery_key() {
             Ok(Some(existing)) if existing == *key => return Ok(()),
             Err(VaultError::Corrupt(error)) => {
-                tracing::warn!(error, "replaced the damaged file with the key of the snapshots");
+                tracing::warn!(error, "replacing corrupt recovery key file");
             }
             Err(error) => return Err(error),
             Ok(_) => {}
@@ -134,7 +134,7 @@ impl StateDir {
         self.vault.write(RECOVERY_FILE, key.bytes())
     }
 
-    /// Deletes the replicated store and its keys, when this node is no manager any more.
+    /// Deletes the Raft store and its keys after the node is demoted.
     pub fn remove_manager_state(&self) -> Result<(), VaultError> {
         remove_tree(&self.raft())?;
         remove_tree(&self.snapshots())?;
@@ -143,9 +143,9 @@ impl StateDir {
         self.vault.set_lock(self.vault.version()?, None)
     }
 
-    /// Deletes everything, when this node is in no cluster any more.
+    /// Deletes all cluster state after the node leaves the cluster.
     pub fn wipe(&self) -> io::Result<()> {
-        // What tells that a membership has begun goes first, so that after a crash the next start removes the rest.
+        // Delete the membership markers first, so that the next start removes the rest after a crash.
         remove_tree(&self.agent())?;
         for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;

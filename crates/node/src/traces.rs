@@ -1,5 +1,5 @@
-//! Traces by OTLP, from the change of a service to its running tasks: the leader tells of the change and of each task, and every
-//! node of the steps that its tasks take. What each of them tells is in [`span`].
+//! OTLP tracing from a service change to its running tasks. The leader emits spans for the change and for each task, and
+//! every node emits spans for the state transitions of its tasks. See [`span`] for the span definitions.
 
 mod span;
 
@@ -18,23 +18,23 @@ use tokio::time::sleep;
 
 use crate::args::Args;
 
-/// Where collectors take traces, below the address that is given.
+/// Path of the traces endpoint, relative to the collector address.
 const TRACES_PATH: &str = "v1/traces";
-/// Spans that wait for the collector: those of some hundred tasks. More are lost.
+/// Maximum number of queued spans, enough for a few hundred tasks. Further spans are dropped.
 const MAX_QUEUED_SPANS: usize = 4096;
-/// Spans that are sent together.
+/// Maximum number of spans per export request.
 const MAX_BATCH_SIZE: usize = 512;
-/// What comes within this time is sent together.
+/// Delay between export requests, used to batch spans.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// A collector answers within this time.
+/// Timeout for an export request.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Takes spans, or nothing if nobody wants them. Clones share it.
+/// Handle to the span queue. Has no effect if tracing is disabled. Clones share the queue.
 #[derive(Clone)]
 pub struct Traces(Option<mpsc::Sender<SpanData>>);
 
 impl Traces {
-    /// Sends spans to where the command line says, as long as there is a clone of this.
+    /// Starts exporting spans to the `--otlp` collector, if specified. The exporter runs until all clones are dropped.
     pub fn open(args: &Args) -> Result<Self> {
         let Some(collector) = &args.otlp else { return Ok(Self(None)) };
         let exporter = SpanExporter::builder()
@@ -54,7 +54,7 @@ impl Traces {
         Ok(Self(Some(sender)))
     }
 
-    /// Tells of all that the tasks of this node do, until its agent has ended.
+    /// Emits spans for this node's task state transitions until the agent stops.
     pub fn trace_tasks(&self, local_state: &LocalState) {
         let Some(spans) = self.0.clone() else { return };
         let mut changes = local_state.changes();
@@ -69,7 +69,7 @@ impl Traces {
         });
     }
 
-    /// Tells of changes of services and of new tasks while `manager` leads, until it has ended.
+    /// Emits spans for service changes and new tasks while `manager` is the leader, until it stops.
     pub fn trace_cluster(&self, manager: &Manager) {
         let Some(spans) = self.0.clone() else { return };
         let manager = manager.clone();
@@ -82,7 +82,7 @@ impl Traces {
 
 fn enqueue(spans: &mpsc::Sender<SpanData>, span: Option<SpanData>) {
     if let Some(span) = span {
-        // Nobody waits for a collector.
+        // Drop the span instead of blocking on the collector.
         let _ = spans.try_send(span);
     }
 }
@@ -98,7 +98,7 @@ async fn export(exporter: SpanExporter, mut spans: mpsc::Receiver<SpanData>) {
         if let Err(error) = &result
             && !is_failing
         {
-            tracing::warn!(%error, "traces are lost: the collector does not take them");
+            tracing::warn!(%error, "failed to export traces; dropping spans");
         }
         is_failing = result.is_err();
         sleep(EXPORT_INTERVAL).await;

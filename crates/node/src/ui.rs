@@ -1,5 +1,5 @@
-//! The cluster's web page for browsers on other machines. Its users are the clients that the managers have on their list, and
-//! whatever they ask there goes the way of `swarmctl`'s calls.
+//! Serves the web UI to remote browsers. Users are the API clients on the managers' allow list, and their requests take
+//! the same path as `swarmctl` requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,16 +27,17 @@ use crate::host::Host;
 use crate::server::clients::ClientService;
 use crate::server::router::Router;
 
-/// Open connections: each page that is looked at has one or two.
+/// Maximum number of open connections. Each open page uses one or two.
 const MAX_CONNECTIONS: usize = 1024;
-/// As many of them may come from one address, so that it cannot keep the others out. A whole site may be behind it.
+/// Maximum number of connections from one address, which may be shared by an entire site. Prevents one address from
+/// starving other clients.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 256;
-/// A browser has connected within this time.
+/// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After a connection that could not be taken.
+/// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves the page where the command line says so, until the host is cancelled. Calls go to `router`.
+/// Serves the web UI on `--ui-addr`, if specified, until the host is canceled. RPCs are sent to `router`.
 pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let Some(port) = &host.args.ui_addr else { return Ok(()) };
     let listener = TcpListener::bind(port.address).await;
@@ -53,7 +54,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
-    // The site spawns the tasks that render pages on the runtime that is current.
+    // Page rendering tasks are spawned on the current runtime.
     let entered = host.budgets.runtime(Tier::Browser.pool()).enter();
     let site = Server::new(ServerConfig {
         connection: Connection::new(Arc::new(move || local.clone())),
@@ -69,7 +70,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     Ok(())
 }
 
-/// Lets browsers in as soon as the managers have issued a certificate.
+/// Accepts browser connections once the managers have issued a certificate.
 async fn accept(
     listener: TcpListener,
     tls: watch::Receiver<Option<ApiTls>>,
@@ -81,7 +82,7 @@ async fn accept(
         let (tcp, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "could not accept the connection of a browser");
+                tracing::warn!(%error, "failed to accept web UI connection");
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -105,14 +106,14 @@ async fn accept(
 }
 
 async fn handshake(tls: &ApiTls, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    // What is typed in a terminal must not wait.
+    // Disable Nagle's algorithm to keep terminal input responsive.
     tcp.set_nodelay(true)?;
     tls.accept_browser(tcp).await
 }
 
-/// The clients on the managers' list.
+/// Authenticates users against the managers' client allow list.
 struct ClientAuthenticator {
-    /// The lock is there because services of gRPC are not `Sync`; it is held only to clone them.
+    /// The gRPC services are not `Sync`; the lock is held only to clone them.
     service: Mutex<ClientService>,
     session: watch::Receiver<SessionState>,
     tls: watch::Receiver<Option<ApiTls>>,
@@ -129,7 +130,8 @@ impl Authenticator for ClientAuthenticator {
         let digest = digest.map_err(|error| error.to_string())?;
         let session = self.session.clone();
         let client = find_client(&session.borrow(), &digest);
-        let client = client.ok_or("the cluster has removed this client, or it has expired")?;
+        let client =
+            client.ok_or("this client has been removed from the cluster or has expired")?;
         let info = ClientInfo { digest: digest.clone(), remote };
         let service = self.service.lock().clone().map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(info.clone());
@@ -142,7 +144,7 @@ impl Authenticator for ClientAuthenticator {
     }
 }
 
-/// The client with this certificate, if he may still come in.
+/// Returns the client with this certificate digest, unless it was removed or has expired.
 fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
     let client = session.client(|client| client.digest == digest)?;
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);

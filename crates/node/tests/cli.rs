@@ -1,4 +1,4 @@
-//! The program as it is started.
+//! Tests for the `swarmd` binary.
 
 use std::process::Command;
 

@@ -1,9 +1,10 @@
-//! Compares connections to a virtual address with direct ones to its backend: new connections per second, and the time of an
-//! exchange on an open connection. There are two hosts in namespaces of this machine; the client is on the server's host or on
-//! the other one. Prints a line for each figure for `cargo xtask bench net`: its name, unit and values, separated by tabs.
-//! Needs root.
+//! Benchmarks connections through a virtual IP against direct connections to its backend, measuring new connections per
+//! second and round-trip time on an established connection.
+//!
+//! Uses two hosts simulated with network namespaces, with the client on either the server's host or the other host.
+//! Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`. Requires root.
 
-#[allow(dead_code, reason = "each program uses a part of it")]
+#[allow(dead_code, reason = "each example uses only part of the module")]
 #[path = "bed/hosts.rs"]
 mod bed;
 
@@ -17,13 +18,13 @@ use swarm_overlay_net::{Balance, Vip};
 
 use crate::bed::{BenchResult, Testbed, address, container, table};
 
-/// Both kinds of connections are measured in turn, as the speed of the machine changes.
+/// Number of rounds. Direct and VIP measurements are interleaved because machine performance varies over time.
 const ROUNDS: usize = 7;
-/// Few enough that the connections of all rounds fit the table of tracked connections of one namespace.
+/// Connections per round, chosen so that all rounds fit in the conntrack table of one namespace.
 const CONNECTIONS: usize = 4000;
 const ROUND_TRIPS: usize = 8000;
 const NETWORK: u8 = 9;
-/// Containers, by the last number of their addresses: the clients are far from the server and near it.
+/// Last octet of each container address. The remote client runs on a different host than the server.
 const SERVER: u8 = 11;
 const REMOTE_CLIENT: u8 = 10;
 const LOCAL_CLIENT: u8 = 12;
@@ -75,21 +76,21 @@ fn measure() -> io::Result<Metrics> {
     ])
 }
 
-/// Connections with one exchange each, per second.
+/// Returns the rate of new connections per second, with one round trip per connection.
 fn connection_rate(target: SocketAddr) -> io::Result<f64> {
     let start = Instant::now();
     for _ in 0..CONNECTIONS {
         let mut stream = TcpStream::connect(target)?;
         stream.write_all(b"x")?;
         stream.read_exact(&mut [0])?;
-        // Closing with a reset frees the port for the next round.
+        // Close with a reset to free the port for the next round.
         let no_linger = nix::libc::linger { l_onoff: 1, l_linger: 0 };
         setsockopt(&stream, sockopt::Linger, &no_linger)?;
     }
     Ok(CONNECTIONS as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Microseconds that half of the exchanges on one connection take at most.
+/// Returns the median round-trip time on one connection, in microseconds.
 fn median_rtt(target: SocketAddr) -> io::Result<f64> {
     let mut stream = TcpStream::connect(target)?;
     stream.set_nodelay(true)?;
@@ -104,7 +105,7 @@ fn median_rtt(target: SocketAddr) -> io::Result<f64> {
     Ok(times[ROUND_TRIPS / 2])
 }
 
-/// Namespaces of clients: on the other node than the server's, and on the same.
+/// Creates the server and returns two client namespaces: one on the other node and one on the server's node.
 async fn clients(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in [&[SERVER, LOCAL_CLIENT][..], &[REMOTE_CLIENT]].into_iter().enumerate()
     {
@@ -124,10 +125,10 @@ async fn clients(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
     Ok([client, local_client])
 }
 
-/// One thread answers one client at a time: the client has no more than one connection.
+/// Runs an echo server. A single thread suffices because the client opens one connection at a time.
 fn serve(listener: &TcpListener) {
     for mut stream in listener.incoming().flatten() {
-        // Without this, the kernel delays answers.
+        // Disable Nagle's algorithm, which would delay responses.
         let _ = stream.set_nodelay(true);
         let mut byte = [0];
         while stream.read_exact(&mut byte).and_then(|()| stream.write_all(&byte)).is_ok() {}

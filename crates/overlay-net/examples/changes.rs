@@ -1,6 +1,7 @@
-//! Measures how long changes take on a node whose network has a thousand services: adding an endpoint, and adding a container.
-//! Also measures whether a client that makes very many short connections to a virtual address ever has to wait. Prints a line
-//! for each figure for `cargo xtask bench net`: its name, unit and values, separated by tabs. Needs root.
+//! Benchmarks data plane updates on a network with 1,000 services: adding an endpoint and adding a container. Also
+//! detects stalls when a client opens many short-lived connections to a virtual IP.
+//!
+//! Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`. Requires root.
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -18,12 +19,12 @@ type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 const SERVICES: u32 = 1000;
 const BACKENDS: u32 = 3;
 const CHANGES: u32 = 30;
-/// More than there are client ports, so that ports are reused.
+/// Exceeds the number of ephemeral ports to force port reuse.
 const CONNECTIONS: usize = 100_000;
 const PORT: u16 = 80;
 const LOCAL_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const PEER_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
-/// The other node's address in the network.
+/// Overlay address of the peer node.
 const PEER_OVERLAY: Ipv4Addr = Ipv4Addr::new(10, 9, 255, 3);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
@@ -69,19 +70,19 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
         table.vips[7].backends.push(address);
         changes.push(timed(node.apply(table.clone())).await?);
     }
-    print_metric("endpoint more among 1000 services", "ms", &changes);
+    print_metric("add endpoint with 1000 services", "ms", &changes);
     let mut changes = vec![];
     for _ in 0..CHANGES {
         table.endpoints.pop();
         table.vips[7].backends.pop();
         changes.push(timed(node.apply(table.clone())).await?);
     }
-    print_metric("endpoint less among 1000 services", "ms", &changes);
+    print_metric("remove endpoint with 1000 services", "ms", &changes);
     let mut setup_times = vec![];
     for number in 0..CHANGES {
         setup_times.push(timed(container(&node, number)).await?);
     }
-    print_metric("network of a container", "ms", &setup_times);
+    print_metric("container network setup", "ms", &setup_times);
     let server =
         node.run_in_sandbox("c0", || TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     std::thread::spawn(move || serve(&server));
@@ -91,8 +92,8 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     let times = node.run_in_sandbox("c1", move || connect(target)).await??;
     let longest = times.iter().copied().fold(0.0, f64::max);
     let stalls = times.iter().filter(|time| **time > 50.0).count();
-    print_metric("longest of 100,000 short connections", "ms", &[longest]);
-    print_metric("of them, longer than 50 ms", "", &[stalls as f64]);
+    print_metric("slowest of 100,000 short connections", "ms", &[longest]);
+    print_metric("connections slower than 50 ms", "", &[stalls as f64]);
     for number in 0..CHANGES {
         node.delete_sandbox(&format!("c{number}")).await?;
     }
@@ -105,7 +106,7 @@ fn print_metric(name: &str, unit: &str, values: &[f64]) {
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
-/// How long the work takes in milliseconds.
+/// Returns the time taken by `future`, in milliseconds.
 async fn timed<T, E>(future: impl Future<Output = Result<T, E>>) -> Result<f64, E> {
     let start = Instant::now();
     future.await?;
@@ -119,7 +120,7 @@ async fn container(node: &NodeNet, number: u32) -> BenchResult<()> {
     Ok(())
 }
 
-/// Milliseconds of each connection: opened, answered, closed by the server.
+/// Returns the duration of each connection in milliseconds, from connect until the server closes it.
 fn connect(target: SocketAddr) -> io::Result<Vec<f64>> {
     let mut times = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {

@@ -1,8 +1,10 @@
-//! Measures the throughput of one TCP stream between two hosts: over the bare link, in a plain network, in an encrypted one,
-//! through the kernel's VXLAN with a bridge at each end, and through `wireguard-go` if that is installed. They are measured in
-//! turn, as the speed of the machine changes. The hosts are namespaces and share its processors. Also computes what an
-//! encrypted network could reach at best, if it cost no more than the kernel's VXLAN and the cipher. Prints a line for each
-//! figure for `cargo xtask bench net`: its name, unit and values, separated by tabs. Needs root.
+//! Benchmarks single-stream TCP throughput between two hosts over the bare link, an unencrypted network, an encrypted
+//! network, kernel VXLAN with a bridge on each host, and `wireguard-go` if installed. Also computes the upper bound for
+//! an encrypted network, assuming no overhead beyond kernel VXLAN and the cipher.
+//!
+//! Measurements are interleaved because machine performance varies over time. The hosts are network namespaces that
+//! share the machine's CPUs. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`.
+//! Requires root.
 
 #[path = "bed/hosts.rs"]
 mod bed;
@@ -30,22 +32,22 @@ use swarm_wireguard::key::PrivateKey;
 
 use crate::bed::{BenchResult, Testbed, address, container, table, underlay};
 
-/// Many short rounds, as the speed of the machine changes.
+/// Number of rounds. Many short rounds compensate for varying machine performance.
 const ROUNDS: usize = 15;
-/// Streams in one round, one after the other. Their ports decide which processor handles their packets, and that makes a
-/// difference.
+/// Number of sequential streams per round. A stream's ports determine the CPU that handles its packets, which affects
+/// throughput.
 const STREAMS: usize = 4;
-/// How long each stream lasts. What is sent in its first part, while the window grows, does not count.
+/// Duration of each stream. Data sent during `WARM_UP`, while the window grows, is excluded.
 const STREAM_DURATION: Duration = Duration::from_millis(400);
 const WARM_UP: Duration = Duration::from_millis(100);
-/// The default of Linux. Algorithms that pace themselves by an estimate of the bandwidth would measure that estimate.
+/// The Linux default. With a pacing algorithm, the benchmark would measure the algorithm's bandwidth estimate.
 const CONGESTION_CONTROL: &str = "cubic";
 const PORT: u16 = 5001;
 const CHUNK_SIZE: usize = 128 << 10;
-/// How long a device or a process may take to appear.
+/// Timeout for a device or process to become available.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A path between two namespaces, to this address of the second one.
+/// A path under test between two namespaces. `address` belongs to the destination namespace.
 struct TestPath {
     name: &'static str,
     from: NetNs,
@@ -101,26 +103,26 @@ fn report(paths: &[TestPath], ciphers: &[f64]) {
         let name = format!("one stream, {} : {}", first.name, second.name);
         print_metric(&name, "", &ratios.collect::<Vec<_>>());
     }
-    print_metric("encrypted and decrypted by all processors", "Gbit/s", ciphers);
+    print_metric("cipher throughput on all CPUs", "Gbit/s", ciphers);
     let [_, _, encrypted, vxlan, ..] = paths else { return };
-    // Each bit takes the time of the kernel's VXLAN and of the cipher.
+    // Every bit incurs both the kernel VXLAN cost and the cipher cost.
     let combined =
         vxlan.samples.iter().zip(ciphers).map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
     let best: Vec<f64> = combined.collect();
-    print_metric("encrypted at best : kernel VXLAN", "", &best);
+    print_metric("encrypted upper bound : kernel VXLAN", "", &best);
     let ratios = encrypted.samples.iter().zip(&vxlan.samples).zip(&best);
     let ratios: Vec<f64> =
         ratios.map(|((measured, vxlan), best)| measured / vxlan / best).collect();
-    print_metric("one stream, encrypted network : at best", "", &ratios);
+    print_metric("one stream, encrypted network : upper bound", "", &ratios);
 }
 
-/// Gbit/s that are encrypted and decrypted if both processors, which the hosts share, do nothing else.
+/// Returns the combined encrypt-and-decrypt throughput in Gbit/s when both CPUs shared by the hosts run only the cipher.
 fn cipher_throughput() -> f64 {
     let threads = [(); 2].map(|()| thread::spawn(|| cipher::rate(STREAM_DURATION)));
     threads.into_iter().filter_map(|thread| thread.join().ok()).sum::<f64>() / 1e9
 }
 
-/// Gbit/s of one stream at a time.
+/// Returns the mean single-stream throughput in Gbit/s.
 async fn measure(path: &TestPath) -> BenchResult<f64> {
     let mut sum = 0.0;
     for _ in 0..STREAMS {
@@ -158,12 +160,12 @@ fn receive(listener: &TcpListener) -> io::Result<f64> {
             bytes += length;
         }
     }
-    // Receives the rest, so that it does not slow down the next stream.
+    // Drain the remaining data so that it does not affect the next stream.
     while stream.read(&mut buffer)? > 0 {}
     Ok(bytes as f64 * 8.0 / (STREAM_DURATION - WARM_UP).as_secs_f64() / 1e9)
 }
 
-/// A client on the first host and a server on the second.
+/// Creates a client container on the first host and a server container on the second.
 async fn pair(bed: &Testbed, network: u8, encrypted: bool) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in [11, 10].into_iter().enumerate() {
         let mut table = table(network, number as u8, &[remote]);
@@ -174,7 +176,7 @@ async fn pair(bed: &Testbed, network: u8, encrypted: bool) -> BenchResult<[NetNs
     Ok([client, container(&bed.hosts[1], network, 11).await?])
 }
 
-/// A namespace on each host, behind a bridge with a VXLAN device to the other host.
+/// Creates a namespace on each host, connected through a bridge and a kernel VXLAN device.
 async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
     let mut namespaces = vec![];
     for (number, host) in bed.hosts.iter().enumerate() {
@@ -186,7 +188,7 @@ async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
         let mut command = Command::new("ip");
         command.args(device.split(' ')).args(endpoint_args.split(' '));
         if !host.ns.run(move || command.status()).await??.success() {
-            return Err("the kernel's VXLAN cannot be set up".into());
+            return Err("failed to set up kernel VXLAN device".into());
         }
         let ns = NetNs::create(&host.run_dir.join("bridged")).await?;
         let veth = Veth {
@@ -209,7 +211,7 @@ async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
     Ok([namespaces[0].clone(), namespaces[1].clone()])
 }
 
-/// Runs the tunnel of both hosts, by threads of this process.
+/// Runs the WireGuard tunnel of each host in a thread of this process.
 async fn start_tunnels(bed: &Testbed) -> BenchResult<()> {
     let secret = TunnelSecret { epoch: 1, secret: [7; 32].into() };
     let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers };
@@ -233,14 +235,14 @@ async fn start_tunnels(bed: &Testbed) -> BenchResult<()> {
     Ok(())
 }
 
-/// WireGuard for hosts whose kernel has none. Its processes are ended when this is dropped.
+/// Userspace WireGuard processes, killed on drop.
 struct WireguardGo(Vec<Child>);
 
 impl WireguardGo {
     const ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 9, 0, 1), Ipv4Addr::new(10, 9, 0, 2)];
     const PORT: u16 = 51820;
 
-    /// None where it is not installed.
+    /// Starts the processes. Returns `None` if `wireguard-go` is not installed.
     async fn start(bed: &Testbed) -> BenchResult<Option<Self>> {
         let mut processes = Self(vec![]);
         let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
@@ -266,13 +268,13 @@ impl WireguardGo {
 impl Drop for WireguardGo {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // This fails if the process has ended already.
+            // Fails if the process has already exited.
             let _ = child.kill().and_then(|()| child.wait());
         }
     }
 }
 
-/// Configures a link by WireGuard's protocol for programs.
+/// Configures a link through the WireGuard userspace API.
 fn configure(
     link: &str,
     private_key: &[u8; 32],
@@ -281,7 +283,7 @@ fn configure(
 ) -> BenchResult<()> {
     let hex = |bytes: &[u8]| {
         bytes.iter().fold(String::new(), |mut text, byte| {
-            // Writing to a string always succeeds.
+            // Writing to a `String` cannot fail.
             let _ = write!(text, "{byte:02x}");
             text
         })
@@ -309,7 +311,7 @@ fn configure(
     let length = socket.read(&mut response)?;
     if !response[..length].starts_with(b"errno=0") {
         let response = String::from_utf8_lossy(&response[..length]);
-        return Err(format!("wireguard-go has refused its configuration: {response}").into());
+        return Err(format!("wireguard-go rejected the configuration: {response}").into());
     }
     Ok(())
 }

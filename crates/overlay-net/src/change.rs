@@ -1,56 +1,56 @@
-//! What applying a table has changed in the kernel, by kind of object. The same table applied again changes nothing, unless
-//! another program has interfered: then each change is a repair.
+//! Tracks the kernel objects changed by applying a table. Applying a table is idempotent, so any change during a reapply
+//! is a repair of an external modification.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::netfilter::nftables::TableState;
 
-/// Names of each kind that a summary lists; further ones are counted.
+/// Maximum number of names listed per kind in a summary. The remainder is reported as a count.
 const MAX_LISTED_NAMES: usize = 3;
 
-/// Kinds of objects in the kernel.
+/// Type of a kernel object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ObjectKind {
-    /// The file that a namespace is pinned to.
+    /// The bind mount that pins a namespace.
     Namespace,
-    /// A setting below `/proc/sys/net`.
+    /// A sysctl under `/proc/sys/net`.
     Setting,
-    /// A link, its MTU or its state.
+    /// A link, including its MTU and state.
     Link,
-    /// An address of a link.
+    /// An address assigned to a link.
     Address,
-    /// A route of the main table.
+    /// A route in the main table.
     Route,
-    /// A permanent neighbour.
+    /// A permanent neighbor entry.
     Neighbor,
-    /// A forwarding entry of a VXLAN device: which node has a hardware address.
+    /// A VXLAN forwarding database entry, which maps a MAC address to a node.
     ForwardingEntry,
-    /// A rule that routes packets by their mark or source.
+    /// A policy routing rule that matches on mark or source address.
     PolicyRoute,
-    /// A chain, set, map or rule of nftables.
+    /// An nftables chain, set, map or rule.
     Nftables,
 }
 
-/// An object that was missing or wrong and has been repaired.
+/// A missing or misconfigured object that was repaired.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
-    /// Its kind.
+    /// Object type.
     pub kind: ObjectKind,
-    /// Its name, address or path.
+    /// Object name, address or path.
     pub name: String,
 }
 
-/// Changes as they are made.
+/// Accumulates changes while a table is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     list: Vec<Change>,
-    /// Number of changes that are no repairs.
+    /// Number of changes that are not repairs.
     routine: usize,
 }
 
 impl ObjectKind {
-    /// All kinds.
+    /// All object kinds.
     pub const ALL: [Self; 9] = [
         Self::Namespace,
         Self::Setting,
@@ -63,7 +63,7 @@ impl ObjectKind {
         Self::Nftables,
     ];
 
-    /// Its name in messages.
+    /// Returns the name used in messages and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Namespace => "namespace",
@@ -90,7 +90,7 @@ impl Changes {
         self.list.push(Change { kind, name: name.to_string() });
     }
 
-    /// Notes that the rules were set. `before` is the state in which they were found.
+    /// Records a ruleset update. `before` is the table state prior to the update.
     pub fn record_rules(&mut self, before: TableState) {
         match before {
             TableState::Changed(objects) => {
@@ -109,7 +109,7 @@ impl Changes {
     }
 }
 
-/// Many changes in a few words: `link vx4097, route 10.0.1.9/32 and 11 more`.
+/// Summarizes changes in one line, such as `link vx4097, route 10.0.1.9/32 and 11 more`.
 pub fn summary(changes: &[Change]) -> String {
     let mut kinds: BTreeMap<ObjectKind, Vec<&str>> = BTreeMap::new();
     for change in changes {

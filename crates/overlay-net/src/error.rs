@@ -1,4 +1,4 @@
-//! What can go wrong on the data plane, by what the caller can do about it.
+//! Data plane errors, classified by how the caller can handle them.
 
 use std::io;
 
@@ -7,53 +7,54 @@ use rtnetlink::packet_core::ErrorMessage;
 /// Failure of a data-plane operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// The request can never work. The text says which value is wrong and what is allowed.
+    /// The request is invalid. The message identifies the value and the allowed values.
     #[error("{0}")]
     Invalid(String),
     /// The request is valid, but not implemented.
     #[error("{0} is not supported")]
     Unsupported(String),
-    /// After a reboot, encrypted networks wait for the managers, because secrets are never on the disk.
+    /// The cluster secret is not available yet. Secrets are never stored on disk, so after a reboot encrypted networks
+    /// must wait for the managers.
     #[error(
-        "network {0} is encrypted, and the managers have not told this node the cluster's secret \
-         yet"
+        "network {0} is encrypted, but this node has not received the cluster secret from the \
+         managers yet"
     )]
     SecretUnavailable(String),
-    /// No table of this network was applied on this node.
+    /// No table has been applied for the network on this node.
     #[error("network {0} is not present on this node")]
     UnknownNetwork(String),
-    /// No such container namespace on this node.
+    /// The container namespace does not exist on this node.
     #[error("sandbox {0} does not exist on this node")]
     UnknownSandbox(String),
     /// The network still has containers attached.
     #[error("network {network} is in use by sandbox {sandbox}")]
     NetworkInUse {
-        /// The network that was to be removed.
+        /// The network being removed.
         network: String,
-        /// One of the sandboxes that are attached to it.
+        /// A sandbox still attached to the network.
         sandbox: String,
     },
-    /// A host port is held by another container or by a process of the host.
-    #[error("port {port}/{protocol} wanted by {requested_by} is already used by {holder}")]
+    /// A host port is in use by another container or a host process.
+    #[error("port {port}/{protocol} requested by {requested_by} is already used by {holder}")]
     PortInUse {
-        /// The port number on the host.
+        /// Host port number.
         port: u16,
         /// `tcp` or `udp`.
         protocol: &'static str,
-        /// The sandbox that requested it.
+        /// The sandbox that requested the port.
         requested_by: String,
-        /// Whoever has the port.
+        /// The current owner of the port.
         holder: String,
     },
-    /// A user namespace for a container could not be made.
-    #[error("make a user namespace: {0}")]
+    /// Creating a user namespace for a container failed.
+    #[error("failed to create user namespace: {0}")]
     UserNamespace(#[source] io::Error),
-    /// The kernel refused an operation.
+    /// A kernel operation failed.
     #[error("{operation}: {source}")]
     Kernel {
         /// The operation and the object, for example `add route 10.0.0.3/32`.
         operation: String,
-        /// The kernel's answer.
+        /// The error returned by the kernel.
         source: io::Error,
     },
 }
@@ -63,7 +64,7 @@ impl NetError {
         Self::Kernel { operation: operation.into(), source: source.into() }
     }
 
-    /// The kernel's error number, if the kernel refused an operation.
+    /// Returns the OS error code of a failed kernel operation.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Kernel { source, .. } => source.raw_os_error(),
@@ -71,12 +72,12 @@ impl NetError {
         }
     }
 
-    /// Whether the kernel refused because the object exists.
+    /// Returns whether the operation failed because the object already exists.
     pub(crate) fn is_already_exists(&self) -> bool {
         self.errno() == Some(libc::EEXIST)
     }
 
-    /// Whether the kernel refused because the object does not exist.
+    /// Returns whether the operation failed because the object does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(
             self.errno(),
@@ -87,7 +88,7 @@ impl NetError {
 
 pub(crate) type Result<T, E = NetError> = std::result::Result<T, E>;
 
-/// Adds the operation's name to an error of the netlink library.
+/// Extension trait that adds the operation name to a low-level error.
 pub(crate) trait Context<T> {
     fn context(self, operation: impl FnOnce() -> String) -> Result<T>;
 }

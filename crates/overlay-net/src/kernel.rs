@@ -1,4 +1,4 @@
-//! Interfaces of the Linux kernel besides netlink: namespaces, settings, devices, sockets of special kinds.
+//! Linux kernel interfaces other than netlink: namespaces, sysctls, devices and special socket types.
 
 pub mod capture;
 pub(crate) mod mount;

@@ -1,20 +1,20 @@
-//! The node's data plane: network namespaces, links, VXLAN in L3 mode, virtual addresses, published ports. It knows nothing of
-//! clusters, services or tasks: its callers hand it tables of addresses. No other crate uses netlink.
+//! Node data plane: network namespaces, links, VXLAN in L3 mode, virtual IPs and published ports. The crate is
+//! independent of clusters, services and tasks; callers provide address tables. It is the only crate that uses netlink.
 //!
-//! A container's `eth0` ends in the namespace of its network on this node. There packets are routed by /32 routes: to a
-//! container of this node, through the VXLAN device to another node (for an encrypted network through a TAP device, which
-//! `swarmd-wireguard` holds), or through the uplink to the host's namespace. Virtual addresses are rewritten where packets enter
-//! the network's namespace, published ports first in the host's namespace and then in the network's. Replies leave by the node
-//! that the request came in by, so that containers see clients' real addresses.
+//! A container's `eth0` is a veth with its peer in the network's namespace on the same node. That namespace forwards
+//! packets using /32 routes: to a local container, to another node through the VXLAN device (for encrypted networks, a
+//! TAP device served by `swarmd-wireguard`), or to the host namespace through the uplink. Virtual IPs are translated on
+//! entry to the network's namespace. Published ports are translated in the host namespace and again in the network's
+//! namespace. Replies return through the node that received the request, which preserves the client's source address.
 //!
-//! Networks do not conflict with each other or with the host's, even if they have the same subnet: the host's namespace sees
-//! only the link-local addresses of uplinks, which are unique on the node.
+//! Networks cannot conflict with each other or with host networks, even if their subnets overlap: the host namespace
+//! only contains the link-local uplink addresses, which are unique per node.
 //!
-//! - `node`: the data plane as a whole, [`NodeNet`]; `table`: what callers hand in.
-//! - `network`: one network on this node; `rules`: its nftables rules, and those of the host and of containers.
-//! - `tunnel`: the process for encrypted networks; `probe`: whether packets reach the other nodes.
-//! - `netfilter`, [`netlink`], [`kernel`]: the interfaces of Linux.
-//! - `record`: what survives a restart; `naming`, `uplink`: names and addresses of what is made.
+//! - `node`: the entry point, [`NodeNet`]; `table`: the input types.
+//! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
+//! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
+//! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
+//! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created objects.
 
 mod change;
 mod error;

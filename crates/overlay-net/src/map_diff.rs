@@ -1,14 +1,14 @@
-//! What differs between two ordered maps. Tables of a thousand services change by one endpoint at a time: walking along both maps
-//! costs less than looking each key up.
+//! Computes the difference between two ordered maps. Tables with thousands of entries typically change by one endpoint
+//! at a time, so a merge walk is cheaper than a lookup per key.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::iter;
 
-/// A key with its value before and now, which differ. At least one of them is there.
+/// A key with its old and new values. The values differ, so at least one is `Some`.
 pub(crate) type Difference<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
 
-/// The differences in the order of keys.
+/// Returns the differing entries in key order.
 pub(crate) fn differences<'a, K: Ord, V: PartialEq>(
     before: &'a BTreeMap<K, V>,
     after: &'a BTreeMap<K, V>,

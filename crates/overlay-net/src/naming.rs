@@ -1,4 +1,5 @@
-//! Names and hardware addresses of links. They follow from ids only, so that whatever a crash has left behind is recognised.
+//! Link names and MAC addresses. Both are derived deterministically from IDs, so objects left behind by a crash can be
+//! identified.
 
 use std::hash::Hasher;
 use std::net::Ipv4Addr;
@@ -7,55 +8,56 @@ use fnv::FnvHasher;
 
 use crate::netlink::link::Mac;
 
-/// Prefix of the host's end of every uplink; the host's rules match on it.
+/// Name prefix of the host side of every uplink. The host's rules match on this prefix.
 pub(crate) const UPLINK_PREFIX: &str = "su";
-/// A network's end of its uplink.
+/// Name of the uplink inside a network's namespace.
 pub(crate) const UPLINK_PEER: &str = "up0";
-/// Prefix of a container's link in its network's namespace.
+/// Name prefix of container veths in a network's namespace.
 pub(crate) const VETH_PREFIX: &str = "c";
-/// Prefix of a container's links in its own namespace.
+/// Name prefix of links inside a container's namespace.
 pub(crate) const ETH_PREFIX: &str = "eth";
-/// Hardware address of a network's end of every container link: containers see one router, however many links it has.
+/// MAC address of the network side of every container link, so that all links appear as a single router.
 pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 
-/// The host's end of a network's uplink.
+/// Returns the name of the host side of a network's uplink.
 pub(crate) fn uplink(network: &str) -> String {
     format!("{UPLINK_PREFIX}{}", digest(&[network]))
 }
 
-/// A container's link in its network's namespace.
+/// Returns the name of a container's veth in the network's namespace.
 pub(crate) fn veth(network: &str, sandbox: &str) -> String {
     format!("{VETH_PREFIX}{}", digest(&[network, sandbox]))
 }
 
-/// A network's VXLAN device.
+/// Returns the name of a network's VXLAN device.
 pub(crate) fn vxlan(vni: u32) -> String {
     format!("vx{vni}")
 }
 
-/// A container's link in its own namespace.
+/// Returns the name of a link inside a container's namespace.
 pub(crate) fn eth(position: usize) -> String {
     format!("{ETH_PREFIX}{position}")
 }
 
-/// Hardware address of a container's link, unique in its network.
+/// Returns the MAC address of a container link, unique within its network.
 pub(crate) fn container_mac(address: Ipv4Addr) -> Mac {
     let [a, b, c, d] = address.octets();
     [0x02, 0x42, a, b, c, d]
 }
 
-/// Hardware address of a node's VXLAN device in the network where the node has that address.
+/// Returns the MAC address of the VXLAN device for the node with the given overlay address.
 pub(crate) fn node_mac(node_address: Ipv4Addr) -> Mac {
     let [a, b, c, d] = node_address.octets();
     [0x02, 0x53, a, b, c, d]
 }
 
-/// Twelve hexadecimal digits, which fit a link name with the longest prefix. The same in every version of this program.
+/// Returns a hash of 12 hex digits, which fits in a link name with the longest prefix. The hash must remain stable
+/// across versions.
 fn digest(parts: &[&str]) -> String {
     let mut hasher = FnvHasher::default();
     for part in parts {
         hasher.write(part.as_bytes());
-        // Separates the parts, so that "ab" and "c" differ from "a" and "bc".
+        // Add a separator so that ("ab", "c") and ("a", "bc") hash differently.
         hasher.write_u8(0);
     }
     format!("{:012x}", hasher.finish() >> 16)

@@ -1,10 +1,11 @@
-//! Netfilter in one namespace: nftables and connection tracking. It knows how rules are written, not what they are for: that is
-//! in `rules`. Why nftables are encoded here is said in `docs/adr/0027-nftables-encoder.md`.
+//! Netfilter access for one namespace: nftables and connection tracking. This module only encodes rules; the `rules`
+//! module defines them. See `docs/adr/0027-nftables-encoder.md` for why the encoding is implemented
+//! here.
 //!
-//! - [`nftables`]: this crate's table of a namespace: transactions, and whether anybody else has changed it.
-//! - [`batch`], [`rule`]: the messages of a transaction.
-//! - [`blocking`]: chains of other programs that let nothing pass.
-//! - [`conntrack`]: tracked connections.
+//! - [`nftables`]: commits transactions to this crate's table and detects external changes.
+//! - [`batch`], [`rule`]: transaction message encoding.
+//! - [`blocking`]: detects third-party chains that block traffic.
+//! - [`conntrack`]: connection tracking entries.
 
 pub(crate) mod batch;
 pub(crate) mod blocking;
@@ -14,5 +15,5 @@ pub(crate) mod nftables;
 pub(crate) mod rule;
 mod uapi;
 
-/// The one table, of family `ip` (and `ip6` in networks that have IPv6), in every namespace that this crate manages.
+/// Name of the table in every managed namespace, in family `ip` and, for IPv6-enabled networks, `ip6`.
 const TABLE: &str = "swarmd";

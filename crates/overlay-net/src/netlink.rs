@@ -1,4 +1,5 @@
-//! Netlink: links, addresses and routes of a namespace (`link`), its sockets (`sock_diag`), and the messages beneath (`message`).
+//! Netlink access: links, addresses and routes (`link`), socket diagnostics (`sock_diag`) and low-level message encoding
+//! (`message`).
 
 pub mod link;
 pub(crate) mod message;

@@ -1,4 +1,4 @@
-//! One network on this node: its namespace, its links to the other nodes and to the host, its routes and rules.
+//! Node-local state of a network: its namespace, links to other nodes and the host, routes and nftables rules.
 
 mod interfaces;
 mod ipv4;
@@ -38,15 +38,15 @@ use crate::table::{Attachment, NetworkTable};
 use crate::tunnel::LocalEndpoint;
 use crate::uplink;
 
-/// How often a VXLAN device is tried again: one whose namespace has just ended lingers for a moment.
+/// Maximum number of attempts to create a VXLAN device. The previous device lingers briefly after its namespace is destroyed.
 const VXLAN_MAX_ATTEMPTS: u32 = 30;
 const VXLAN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The host, as networks need it.
+/// Host state shared by all networks.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub links: Links,
-    /// Where the other nodes reach this one.
+    /// Underlay endpoint that other nodes use to reach this node.
     endpoint: Arc<Mutex<LocalEndpoint>>,
 }
 
@@ -64,14 +64,14 @@ impl Host {
     }
 }
 
-/// One network with its open connections to the kernel.
+/// A network and its open netlink connections.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub record: NetworkRecord,
     pub links: Links,
-    /// The table that was applied last; none after the network was adopted.
+    /// Most recently applied table, or `None` if the network was just restored.
     pub table: Option<Arc<NetworkTable>>,
-    /// None when the last application has failed.
+    /// Cached kernel state, or `None` if the last apply failed.
     pub state: Option<KernelState>,
     pub flows: Flows,
     nftables: Nftables,
@@ -79,23 +79,23 @@ pub(crate) struct Network {
     echo: Option<EchoServer>,
 }
 
-/// The namespace of a network as it was found.
+/// Observed state of a network's namespace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ObservedState<'a> {
-    /// This node's containers, each with the name of its link, by address.
+    /// Link name and attachment of each local container, keyed by address.
     pub containers: &'a BTreeMap<Ipv4Addr, (String, Attachment)>,
     pub links: &'a [Link],
 }
 
 impl Network {
-    /// Opens the namespace that is pinned at `pin`, and makes it if there is none.
+    /// Opens the namespace pinned at `pin`, creating it if necessary.
     pub async fn open(record: NetworkRecord, pin: &Path) -> Result<Self> {
         let is_new = !netns::is_pinned(pin);
         let ns = NetNs::create(pin).await?;
         let links = Links::open(&ns).await?;
         if is_new {
             links.set_up("lo").await?;
-            // The tunnel process distributes packets over its own threads. Distributing them again only costs.
+            // The tunnel process already distributes packets across its threads, so RPS would only add overhead.
             if !record.encrypted {
                 rps::enable_rps(&ns).await?;
             }
@@ -110,8 +110,8 @@ impl Network {
         self.links.ns()
     }
 
-    /// Makes links, addresses and routing as the table asks for, compared with what the kernel has. What is not wanted any more
-    /// is left for [`Network::remove_replaced`].
+    /// Reconciles the kernel's links, addresses and routing with `table`. Stale entries are left for
+    /// [`Network::remove_replaced`].
     pub async fn reconcile(
         &mut self,
         host: &Host,
@@ -147,7 +147,7 @@ impl Network {
                 .collect(),
         };
         let mut routing = self.read_routing().await?;
-        // The routes of containers that are being deleted go with their links.
+        // The kernel removes the routes of deleted containers together with their links.
         let is_detaching = |link: &&Link| {
             link.name.starts_with(naming::VETH_PREFIX)
                 && !containers.values().any(|(name, _)| *name == link.name)
@@ -156,8 +156,8 @@ impl Network {
         self.update_routing(table, KernelState { interfaces, routing }, changes).await
     }
 
-    /// Adds the routing that the table asks for to what is there, given that links and addresses are right. What is not wanted
-    /// any more is left for [`Network::remove_replaced`]: it must stay until no rule sends anybody there.
+    /// Adds the routing that `table` requires, assuming that links and addresses are already correct. Stale entries are
+    /// left for [`Network::remove_replaced`], because they must remain until no rule directs traffic to them.
     pub async fn update_routing(
         &mut self,
         table: &NetworkTable,
@@ -173,7 +173,8 @@ impl Network {
         Ok((KernelState { interfaces, routing }, replaced))
     }
 
-    /// Answers the probes of other nodes. A failure is tried again with the next table: containers do not depend on it.
+    /// Starts or updates the responder for probes from other nodes. Containers do not depend on it, so a failure is only
+    /// retried with the next table.
     async fn update_echo_server(&mut self, table: &NetworkTable) {
         let address = self.record.node_address;
         if self.record.vni != 0 && self.echo.as_ref().is_none_or(|echo| echo.address != address) {
@@ -181,7 +182,7 @@ impl Network {
                 Ok(echo) => self.echo = Some(echo),
                 Err(error) => tracing::debug!(
                     network = self.record.name, %error,
-                    "could not open the socket that answers other nodes' probes"
+                    "failed to open probe responder socket"
                 ),
             }
         }
@@ -190,7 +191,7 @@ impl Network {
         }
     }
 
-    /// Sets the rules. Only the difference to the last ones is sent, unless another program has changed them since.
+    /// Applies the nftables rules. Sends only the delta from the previous rules, unless another process has modified them.
     pub async fn set_rules(&mut self, rules: NetworkRules, changes: &mut Changes) -> Result<()> {
         let state = self.nftables.state().await?;
         let batch = match (&self.rules, &state) {
@@ -201,14 +202,14 @@ impl Network {
             return Ok(());
         }
         self.rules = None;
-        let operation = || format!("set the rules of network {}", self.record.name);
+        let operation = || format!("set rules for network {}", self.record.name);
         self.nftables.commit(batch, operation).await?;
         self.rules = Some(rules);
         changes.record_rules(state);
         Ok(())
     }
 
-    /// Writes the settings of the namespace that are not as they should be; returns them.
+    /// Restores the namespace's sysctls that differ from the expected values and returns their names.
     pub async fn restore_sysctls(&self) -> Result<Vec<String>> {
         let mut settings = sysctl::network(self.record.ipv6.is_some());
         if self.record.vni != 0 {
@@ -220,12 +221,12 @@ impl Network {
         sysctl::restore(self.ns(), settings).await
     }
 
-    /// Reads what the rules are, so that a change by another program can be named.
+    /// Takes a snapshot of the rules so that external modifications can be identified later.
     pub async fn snapshot_rules(&mut self) -> Result<()> {
         self.nftables.capture_inventory().await
     }
 
-    /// Deletes the tracked connections of containers that are gone.
+    /// Deletes the conntrack entries of removed containers.
     async fn delete_flows(&self, removed: Vec<Ipv4Addr>) -> Result<()> {
         if !removed.is_empty() {
             self.flows.delete(move |flow| removed.iter().any(|a| flow.involves(*a))).await?;
@@ -233,7 +234,7 @@ impl Network {
         Ok(())
     }
 
-    /// Deletes the links, which would otherwise outlive the namespace for a while, and then the namespace.
+    /// Deletes the links and then the namespace. The links would otherwise briefly outlive the namespace.
     pub async fn remove(self, host: &Host, pin: &Path) -> Result<()> {
         host.links.delete(&naming::uplink(&self.record.id)).await?;
         for link in self.links.list().await? {
@@ -244,7 +245,7 @@ impl Network {
         netns::delete(pin)
     }
 
-    /// Backends of the last table that are neither backends nor containers in this one.
+    /// Returns the backends of the previous table that are neither backends nor containers in `table`.
     fn removed_backends(&self, table: &NetworkTable, interfaces: &Interfaces) -> Vec<Ipv4Addr> {
         let backends = |table: &NetworkTable| -> BTreeSet<Ipv4Addr> {
             table.vips.iter().flat_map(|vip| vip.backends.iter().copied()).collect()
@@ -260,7 +261,7 @@ impl Network {
         removed
     }
 
-    /// Makes the links to the other nodes and to the host, as far as they are missing or wrong.
+    /// Creates or repairs the links to other nodes and to the host.
     async fn ensure_trunks(
         &self,
         host: &Host,
@@ -297,7 +298,7 @@ impl Network {
         Ok(())
     }
 
-    /// Whether the link is the network's link to the other nodes, and as it should be but for its MTU.
+    /// Returns whether `link` is this network's link to other nodes and is configured correctly, ignoring the MTU.
     fn is_trunk_valid(&self, link: &Link, host: &Host) -> bool {
         let has_kind = if self.record.encrypted {
             link.tap
@@ -319,7 +320,7 @@ impl Network {
         }
     }
 
-    /// Makes the TAP device of an encrypted network. No packet leaves it unless `swarmd-wireguard` has it open.
+    /// Creates the TAP device of an encrypted network. The device forwards packets only while `swarmd-wireguard` has it open.
     async fn add_tap(&self) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
         let (device, operation) = (name.clone(), || format!("add link {name}"));
@@ -347,7 +348,7 @@ impl Network {
         sysctl::write(self.ns(), sysctl::trunk(&name)).await
     }
 
-    /// Makes the pair of links to the host with its addresses and routes, as far as they are missing.
+    /// Creates the veth pair to the host, and its addresses and routes, if they are missing.
     async fn ensure_uplink(
         &self,
         host: &Host,
@@ -365,7 +366,7 @@ impl Network {
         if host.links.ensure_address(link, host_end).await? {
             changes.record(ObjectKind::Address, host_end);
         }
-        // The host's routes are not listed: there may be very many.
+        // Look up a single route, because the host's routing table may be very large.
         let route = host.links.lookup_route(network_end).await.ok();
         if route.map(|route| route.link) != Some(link) {
             host.links.set_route(Ipv4Net::from(network_end), Route::Link { link }).await?;
@@ -377,7 +378,7 @@ impl Network {
         Ok(())
     }
 
-    /// Leads the host to the containers' own addresses.
+    /// Adds host routes to the container subnets.
     async fn ensure_host_routes(
         &self,
         host: &Host,
@@ -417,7 +418,7 @@ impl Network {
         self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await
     }
 
-    /// Gives the namespace the addresses of the gateway, of this node and of the uplink, and removes others from `lo`.
+    /// Assigns the gateway, node and uplink addresses, and removes stale addresses from `lo`.
     async fn sync_addresses(&self, lo: u32, changes: &mut Changes) -> Result<()> {
         let current = self.links.addresses().await?;
         let mut desired = vec![(lo, self.record.gateway), (lo, self.record.node_address)];

@@ -1,13 +1,15 @@
-//! The data plane of one node: networks and published ports. One change is made at a time, as the kernel serialises changes of
-//! links anyway.
+//! A node's data plane: networks and published ports. Changes are applied one at a time, because the kernel serializes
+//! link changes anyway.
 //!
-//! - `adopt`: opens the data plane and takes over what an earlier daemon has left.
-//! - `sandbox`: containers' namespaces; `attach`: how they join and leave networks; `macvlan`: networks of the hosts' own.
-//! - `host_ports`: ports of the host that lead to one container.
-//! - `sockets`: sockets inside containers' namespaces.
-//! - `mesh`: the other nodes and encrypted networks.
-//! - `host`: what the host has that networks depend on.
-//! - `repair`: finds and corrects what other programs have changed.
+//! - `restore`: opens the data plane and restores the state left by a previous daemon.
+//! - `sandbox`: container network namespaces.
+//! - `attach`: connects and disconnects running containers.
+//! - `macvlan`: attachments to macvlan networks.
+//! - `host_ports`: host ports that forward to a single container.
+//! - `sockets`: sockets inside container namespaces.
+//! - `mesh`: peer nodes and encrypted networks.
+//! - `host`: host configuration that networks depend on.
+//! - `repair`: detects and corrects external modifications.
 
 mod attach;
 mod host;
@@ -51,25 +53,25 @@ use crate::table::{
 use crate::tunnel::{Tunnel, mesh_port};
 use crate::uplink;
 
-/// The default UDP port of VXLAN (RFC 7348).
+/// Default VXLAN UDP port (RFC 7348).
 pub const VXLAN_PORT: u16 = 4789;
 
-/// The settings of one node's data plane.
+/// Data plane configuration for a node.
 #[derive(Clone, Debug)]
 pub struct NetConfig {
-    /// Directory for pins and records (`<run_dir>/net`). It must be on a file system that a reboot empties.
+    /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is cleared on reboot.
     pub run_dir: PathBuf,
-    /// Data-path address of this node, on one of the host's links. A loopback address while the node is in no cluster.
+    /// This node's data-path address, which must be assigned to a host link. A loopback address if the node is not in a cluster.
     pub underlay: IpAddr,
-    /// UDP port of VXLAN, the same on all nodes; usually [`VXLAN_PORT`].
+    /// VXLAN UDP port, usually [`VXLAN_PORT`]. Must be the same on all nodes.
     pub vxlan_port: u16,
-    /// The program that carries encrypted networks, `swarmd-wireguard`, and its arguments.
+    /// Command line of `swarmd-wireguard`, which forwards the traffic of encrypted networks.
     pub tunnel: Vec<OsString>,
-    /// The host's namespace. When absent, it is the one of the calling thread.
+    /// Path of the host network namespace. Defaults to the calling thread's namespace.
     pub host_netns: Option<PathBuf>,
 }
 
-/// The data plane of this node. Cheap to clone.
+/// Handle to this node's data plane. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NodeNet {
     inner: Arc<Inner>,
@@ -82,7 +84,7 @@ struct Inner {
     underlay: Underlay,
     tunnel: Tunnel,
     state: Mutex<State>,
-    /// Sandboxes are deleted here.
+    /// Background tasks that delete sandboxes.
     background: TaskTracker,
 }
 
@@ -90,53 +92,54 @@ struct Inner {
 struct State {
     networks: BTreeMap<String, Network>,
     sandboxes: BTreeMap<String, SandboxState>,
-    /// Sandboxes that are being deleted. The channel closes when one is gone.
+    /// Sandboxes pending deletion. Each channel closes when the deletion finishes.
     deleting: BTreeMap<String, watch::Receiver<()>>,
     ingress: Vec<IngressPort>,
-    /// The other nodes' data-path addresses; none until they are known.
+    /// Data-path addresses of the other nodes, or `None` until they are received.
     nodes: Option<BTreeSet<Ipv4Addr>>,
-    /// Tracked connections of the host's namespace.
+    /// Conntrack table of the host namespace.
     flows: Flows,
-    /// The nftables of the host's namespace.
+    /// Connection to nftables in the host namespace.
     nftables: Nftables,
-    /// The host's rules as they were committed last; none when unknown.
+    /// Most recently committed host rules, or `None` if unknown.
     rules: Option<HostRules>,
 }
 
-/// What a table is compared with.
+/// Source of the current state that a table is compared against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Baseline {
-    /// With what was made last, where that is known.
+    /// The cached result of the last apply, if available.
     Cached,
-    /// With what the kernel has.
+    /// The state read from the kernel.
     Kernel,
 }
 
-/// A sandbox of this node.
+/// Runtime state of a local sandbox.
 #[derive(Debug)]
 struct SandboxState {
     record: SandboxRecord,
-    /// Held open, so that it can be pinned again; none until it is made.
+    /// Open namespace handle, retained so that the namespace can be pinned again. `None` until the namespace is created.
     ns: Option<NetNs>,
-    /// Whether this daemon has made or verified all of it.
+    /// Whether this daemon has fully created or verified the sandbox.
     ready: bool,
-    /// The subnets of each network that it has routes to. A network is missing when an earlier daemon made the routes.
+    /// Routed subnets for each network. A network has no entry if a previous daemon created its routes.
     routed: BTreeMap<String, Vec<Ipv4Net>>,
     reservations: Vec<Reservation>,
 }
 
 impl SandboxState {
-    /// A sandbox of which nothing is made yet.
+    /// Creates the state for a sandbox that has no kernel resources yet.
     fn new(record: SandboxRecord) -> Self {
         Self { record, ns: None, ready: false, routed: BTreeMap::new(), reservations: vec![] }
     }
 }
 
 impl NodeNet {
-    /// Makes this node's part of one network as `table` says: namespace, links, routes, rules. What is right already is left
-    /// alone. If the last table was applied successfully, only the difference to it is made; what other programs have changed
-    /// since is left to [`NodeNet::repair`]. Connections of endpoints that are no longer listed are ended, those of the others
-    /// survive.
+    /// Reconciles a network's namespace, links, routes and rules on this node with `table`.
+    ///
+    /// If the previous table was applied successfully, only the difference is applied, and external modifications are
+    /// left for [`NodeNet::repair`]. Connections to endpoints that are no longer listed are terminated. All other
+    /// connections are preserved.
     pub async fn apply(&self, table: NetworkTable) -> Result<ApplyResult> {
         table.validate()?;
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
@@ -146,7 +149,7 @@ impl NodeNet {
         Ok(ApplyResult { changes: changes.len(), mtu: state.network(&table.id)?.record.mtu })
     }
 
-    /// Makes the network's namespace and everything in it as the table says.
+    /// Reconciles the network's namespace and its contents with `table`.
     async fn reconcile(
         &self,
         state: &mut State,
@@ -154,7 +157,7 @@ impl NodeNet {
         baseline: Baseline,
         changes: &mut Changes,
     ) -> Result<()> {
-        // Whatever fails from here on, the next application reads the state from the kernel.
+        // Take the cached state, so that the next apply reads from the kernel if any later step fails.
         let cached = state.networks.get_mut(&table.id).and_then(|network| network.state.take());
         let is_unchanged = self.open_network(state, table, changes).await?;
         let updated = match cached.filter(|_| is_unchanged && baseline == Baseline::Cached) {
@@ -165,9 +168,9 @@ impl NodeNet {
         };
         let (current, replaced) = match updated {
             Some(updated) => updated,
-            // If the difference could not be made, another program has removed something that it builds on.
+            // The incremental update fails if another process has removed an object that it depends on.
             None => match self.reconcile_kernel(state, table, changes).await {
-                // That may also happen to what was just read. The second attempt reads it again.
+                // An object may also disappear right after it was read, so retry once.
                 Err(NetError::Kernel { .. }) => {
                     self.reconcile_kernel(state, table, changes).await?
                 }
@@ -186,7 +189,7 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Makes links, addresses and routing as the table says, compared with what the kernel has.
+    /// Reconciles links, addresses and routing with `table`, starting from the kernel's state.
     async fn reconcile_kernel(
         &self,
         state: &mut State,
@@ -212,7 +215,7 @@ impl NodeNet {
         Ok(reconciled)
     }
 
-    /// Removes a network with everything in it, if it is there. Fails when a sandbox is attached.
+    /// Removes a network and all of its resources, if it exists. Returns [`NetError::NetworkInUse`] if a sandbox is attached.
     pub async fn remove(&self, network_id: &str) -> Result<()> {
         validate_id("network", network_id)?;
         self.wait_for_network_deletions(network_id).await;
@@ -231,24 +234,27 @@ impl NodeNet {
         self.inner.records.delete_network(network_id).await
     }
 
-    /// Ids of the networks present on this node.
+    /// Returns the IDs of the networks on this node.
     pub async fn list(&self) -> Vec<String> {
         self.inner.state.lock().await.networks.keys().cloned().collect()
     }
 
-    /// Sets all ports that every node publishes for services of the ingress network. Ports of a virtual address without backends
-    /// reject connections.
+    /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no backends.
     pub async fn set_ingress(&self, mut ports: Vec<IngressPort>) -> Result<()> {
         ports.sort_unstable();
         ports.dedup();
         let mut seen = BTreeSet::new();
         for port in &ports {
             if port.published == 0 || port.target == 0 {
-                return Err(NetError::Invalid("an ingress port is not in 1 to 65535".to_owned()));
+                return Err(NetError::Invalid(
+                    "invalid ingress port: expected a number from 1 to 65535".to_owned(),
+                ));
             }
             if !seen.insert((port.host_ip, port.protocol, port.published)) {
                 let port = format!("{}/{}", port.published, port.protocol);
-                return Err(NetError::Invalid(format!("ingress port {port} leads to two places")));
+                return Err(NetError::Invalid(format!(
+                    "ingress port {port} is published with conflicting targets"
+                )));
             }
         }
         let mut state = self.inner.state.lock().await;
@@ -263,22 +269,22 @@ impl NodeNet {
         self.set_host_rules(&mut state, &mut changes).await
     }
 
-    /// MTU of the link that has the data-path address.
+    /// Returns the MTU of the link with the data-path address.
     pub async fn underlay_mtu(&self) -> Result<u32> {
         let _guard = self.inner.state.lock().await;
         self.inner.underlay.mtu(&self.inner.host.links).await
     }
 
-    /// Waits until all sandboxes that are being deleted are gone. If the process ends before, the next one deletes them.
+    /// Waits for all pending sandbox deletions. If the process exits first, the next daemon deletes the sandboxes.
     pub async fn wait_deleted(&self) {
         let pending: Vec<_> = self.inner.state.lock().await.deleting.values().cloned().collect();
         for mut done in pending {
-            // The channel has no values: it fails when it is closed.
+            // No values are sent on the channel. `changed` fails once it is closed.
             while done.changed().await.is_ok() {}
         }
     }
 
-    /// Opens a network or updates its record; returns whether the record was the same before.
+    /// Opens a network or updates its record. Returns whether the record was unchanged.
     async fn open_network(
         &self,
         state: &mut State,
@@ -288,7 +294,9 @@ impl NodeNet {
         if let Some(other) = state.networks.values().find(|n| n.conflicts_with(table)) {
             let (vni, other) = (table.vni, &other.record.id);
             let id = &table.id;
-            return Err(NetError::Invalid(format!("VNI {vni} of network {id} is {other}'s")));
+            return Err(NetError::Invalid(format!(
+                "VNI {vni} of network {id} is already used by network {other}"
+            )));
         }
         let is_new = !state.networks.contains_key(&table.id);
         let mtu = self.inner.underlay.container_mtu(&self.inner.host.links, table, is_new).await?;
@@ -314,7 +322,7 @@ impl NodeNet {
         Ok(false)
     }
 
-    /// Sets the host's rules, unless they are right.
+    /// Commits the host rules unless they are up to date.
     async fn set_host_rules(&self, state: &mut State, changes: &mut Changes) -> Result<()> {
         let path = state.data_path(&self.inner.host);
         let desired = HostRules { path, ..state.host_rules() };
@@ -323,7 +331,7 @@ impl NodeNet {
             return Ok(());
         }
         let old = state.rules.take().unwrap_or_default();
-        let operation = || "set the rules of the host".to_owned();
+        let operation = || "set host rules".to_owned();
         state.nftables.commit(desired.replace(), operation).await?;
         changes.record_rules(table_state);
         let udp = |rules: &HostRules| -> BTreeSet<(u16, (Ipv4Addr, u16))> {
@@ -334,7 +342,7 @@ impl NodeNet {
         let changed: Vec<_> = before.symmetric_difference(&after).copied().collect();
         state.rules = Some(desired);
         if !changed.is_empty() {
-            // As long as a client keeps sending, its packets go where the first one went.
+            // An active UDP flow keeps the destination of its first packet, so delete stale flows.
             let is_stale = move |flow: &Flow| changed.iter().any(|port| is_stale(flow, port));
             state.flows.delete_ipv4(is_stale).await?;
         }
@@ -342,7 +350,7 @@ impl NodeNet {
     }
 }
 
-/// Whether the flow began before a UDP port was published, or leads where the port led before.
+/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
 fn is_stale(flow: &Flow, (published, (address, inner)): &(u16, (Ipv4Addr, u16))) -> bool {
     let is_udp = flow.original.protocol == Protocol::Udp.number();
     let is_untranslated = flow.reply.source == flow.original.destination;
@@ -351,7 +359,7 @@ fn is_stale(flow: &Flow, (published, (address, inner)): &(u16, (Ipv4Addr, u16)))
 }
 
 impl Network {
-    /// Whether this is another network with the same VNI.
+    /// Returns whether `table` describes a different network with the same VNI.
     fn conflicts_with(&self, table: &NetworkTable) -> bool {
         table.vni != 0 && self.record.vni == table.vni && self.record.id != table.id
     }
@@ -371,13 +379,13 @@ impl State {
         networks.find(|n| n.record.ingress).map(|n| n.record.id.clone())
     }
 
-    /// A sandbox attached to the network.
+    /// Returns the ID of any sandbox that is attached to the network.
     fn attached_sandbox(&self, network: &str) -> Option<String> {
         let attached = |sandbox: &&SandboxState| sandbox.record.is_attached_to(network);
         self.sandboxes.values().find(attached).map(|sandbox| sandbox.record.id.clone())
     }
 
-    /// This node's containers in the network with the names of their links, by address.
+    /// Returns the link name and attachment of each local container on the network, keyed by address.
     fn local_containers(&self, network: &str) -> BTreeMap<Ipv4Addr, (String, Attachment)> {
         let mut links = BTreeMap::new();
         for sandbox in self.sandboxes.values() {
@@ -393,7 +401,7 @@ impl State {
         links
     }
 
-    /// Container links in the network's namespace that belong to no sandbox, not even to one that is being deleted.
+    /// Returns the veth links in the network's namespace that belong to neither an existing sandbox nor one pending deletion.
     fn stray_veths(&self, network: &str, links: &[Link]) -> Vec<String> {
         let ids = self.sandboxes.keys().chain(self.deleting.keys());
         let expected: BTreeSet<String> = ids.map(|id| naming::veth(network, id)).collect();
@@ -402,7 +410,7 @@ impl State {
         names.filter(is_stray).cloned().collect()
     }
 
-    /// Sets the rules of a network, if its table is known.
+    /// Applies a network's rules if its table is available.
     async fn set_network_rules(&mut self, id: &str, changes: &mut Changes) -> Result<()> {
         let network = self.network(id)?;
         let Some(table) = &network.table else { return Ok(()) };
@@ -413,7 +421,7 @@ impl State {
         self.network_mut(id)?.set_rules(rules, changes).await
     }
 
-    /// How the networks of this node are carried to other nodes; none until those are known.
+    /// Returns the data-path configuration, or `None` until the other nodes have been received.
     fn data_path(&self, host: &Host) -> Option<DataPath> {
         let plain = self.networks.values().map(|network| &network.record);
         let plain = plain.filter(|record| record.vni != 0 && !record.encrypted);

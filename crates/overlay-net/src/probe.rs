@@ -1,6 +1,5 @@
-//! Probes a network from this node: whether packets reach its other nodes and how large they may be, whether they can be read
-//! on the wire, and whether frames from outside are accepted. Every node echoes packets that are sent to its address in a
-//! network, if they come from another node.
+//! Probes a network from this node for peer reachability, path MTU, plaintext on the wire and acceptance of spoofed
+//! frames. Every node echoes packets that its peers send to its node address.
 
 mod echo;
 pub(crate) mod spoof;
@@ -17,48 +16,48 @@ use crate::error::{Context, Result};
 use crate::kernel::capture::Capture;
 use crate::kernel::netns::NetNs;
 
-/// The port of the echo protocol (RFC 862).
+/// Echo protocol port (RFC 862).
 pub(crate) const PORT: u16 = 7;
-/// How long answers are waited for.
+/// Response timeout.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Time after which an unanswered packet is sent again, as it may have been lost.
+/// Retransmission interval for packets without a response.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A forged frame that is accepted has been echoed by then.
+/// Time to wait for the echo of a spoofed frame.
 const SPOOF_TIMEOUT: Duration = Duration::from_millis(300);
-/// Number of packet sizes that are tried at a time where the largest one is not answered.
+/// Number of packet sizes tried per step of path MTU discovery.
 const SIZES_PER_STEP: u32 = 16;
-/// Every host must take packets of this size.
+/// Minimum packet size that every IPv4 host must accept.
 const MIN_PACKET_SIZE: u32 = 576;
-/// Bytes of the headers of IPv4 and UDP.
+/// Combined length of the IPv4 and UDP headers, in bytes.
 const HEADERS_LEN: usize = 28;
-/// Bytes of the mark at the beginning of each packet.
+/// Length of the marker at the start of each packet, in bytes.
 const MARKER_LEN: usize = 16;
 
-/// What a probe has found.
+/// Result of a network probe.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProbeReport {
-    /// The paths to the network's other nodes.
+    /// Results for the path to each peer.
     pub paths: Vec<PathReport>,
-    /// Number of frames on this host's links in which the packets could be read.
+    /// Number of frames on this host's links that contained probe packets in plaintext.
     pub plaintext_packets: u64,
-    /// MTU of the network's containers.
+    /// Container MTU of the network.
     pub mtu: u32,
 }
 
-/// The path to one other node.
+/// Probe result for the path to one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PathReport {
-    /// Id of the node.
+    /// Node ID.
     pub node: String,
-    /// How long the first answer took; none if there was no answer.
+    /// Round-trip time of the first response, or `None` if there was no response.
     pub round_trip: Option<Duration>,
-    /// Size of the largest packet that was answered; 0 if there was no answer.
+    /// Size of the largest echoed packet in bytes, or 0 if there was no response.
     pub mtu: u32,
-    /// Whether the node has accepted a frame that was sent from outside of the network.
+    /// Whether the node accepted a spoofed frame from outside the network.
     pub accepts_spoofed: bool,
 }
 
-/// A probe of one network.
+/// Parameters of a network probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     /// The network's namespace.
@@ -69,20 +68,20 @@ pub(crate) struct Probe {
     pub mtu: u32,
     /// This node's address in the network.
     pub node_address: Ipv4Addr,
-    /// The other nodes.
+    /// Peers to probe.
     pub targets: Vec<Target>,
-    /// UDP ports that forged frames are sent to.
+    /// Destination UDP ports for spoofed frames.
     pub ports: [u16; 2],
 }
 
-/// Another node of the network.
+/// A peer to probe.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// Its id.
+    /// Node ID.
     pub node: String,
-    /// Its data-path address.
+    /// Data-path address.
     pub underlay: Ipv4Addr,
-    /// Its address in the network.
+    /// Node address in the network.
     pub address: Ipv4Addr,
 }
 
@@ -90,7 +89,7 @@ impl Probe {
     pub async fn run(self) -> Result<ProbeReport> {
         let (marker, spoof_marker): ([u8; MARKER_LEN], [u8; MARKER_LEN]) =
             (rand::random(), rand::random());
-        let operation = || "probe a network".to_owned();
+        let operation = || "probe network".to_owned();
         let capture = self.host.run(move || Capture::start(&marker)).await?.context(operation)?;
         let address = self.node_address;
         let bind = move || bind(address);
@@ -119,21 +118,21 @@ impl PathReport {
     }
 }
 
-/// A running probe.
+/// State of a running probe.
 struct ProbeSession<'a> {
     probe: &'a Probe,
     socket: UdpSocket,
-    /// Begins packets that are sent in the network.
+    /// Prefix of packets sent inside the network.
     marker: [u8; MARKER_LEN],
-    /// Begins packets that are sent from outside.
+    /// Prefix of spoofed packets.
     spoof_marker: [u8; MARKER_LEN],
-    /// In the order of the targets.
+    /// Results, in the same order as the targets.
     paths: Vec<PathReport>,
 }
 
 impl ProbeSession<'_> {
-    /// Sends every node an unencrypted frame that claims to come from this node: once like a program of the host, and once like a
-    /// container that reaches the outside.
+    /// Sends each peer an unencrypted frame that impersonates this node, once as a host process and once as a container
+    /// with external access.
     async fn send_spoofed(&self) -> Result<()> {
         let source = SocketAddrV4::new(
             self.probe.node_address,
@@ -147,19 +146,19 @@ impl ProbeSession<'_> {
                 let frame =
                     spoof::frame(vni, source, SocketAddrV4::new(*address, PORT), &spoof_marker);
                 for port in ports {
-                    // An error means that the frame was rejected on its way, which is as it should be.
+                    // An error means that the frame was rejected, which is the expected result.
                     let _ = socket.send_to(&frame, (*underlay, port));
                 }
             }
             Ok(())
         };
         for ns in [&self.probe.host, &self.probe.ns] {
-            ns.run(send.clone()).await?.context(|| "send frames from outside".to_owned())?;
+            ns.run(send.clone()).await?.context(|| "send spoofed frames".to_owned())?;
         }
         Ok(())
     }
 
-    /// Sends every node a small packet and the largest one, until all have answered both or the time is over.
+    /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or the timeout expires.
     async fn exchange(&mut self) -> io::Result<()> {
         let (start, sizes) = (Instant::now(), [MIN_PACKET_SIZE, self.probe.mtu]);
         let mut deadline = start;
@@ -181,8 +180,8 @@ impl ProbeSession<'_> {
         Ok(())
     }
 
-    /// Finds the size of the largest packet that passes, where the network's largest packet does not. Each step tries some sizes
-    /// above the largest one that is known to pass, and the next step tries those in between.
+    /// Discovers the path MTU to peers that did not echo an MTU-size packet. Each step tries evenly spaced sizes above
+    /// the largest confirmed size, and the next step searches the remaining gap.
     async fn measure_mtu(&mut self) -> io::Result<()> {
         let is_limited = |path: &PathReport| path.round_trip.is_some() && path.mtu < self.probe.mtu;
         let limited: Vec<usize> =
@@ -202,16 +201,16 @@ impl ProbeSession<'_> {
         Ok(())
     }
 
-    /// Sends a packet of `size` bytes to one of the targets.
+    /// Sends a packet of `size` bytes to a target.
     async fn send(&self, target: usize, size: u32) {
         let mut packet = vec![0; (size as usize).saturating_sub(HEADERS_LEN).max(MARKER_LEN)];
         packet[..MARKER_LEN].copy_from_slice(&self.marker);
         let address = self.probe.targets[target].address;
-        // A packet that cannot be sent is not answered.
+        // A send error is equivalent to a lost packet.
         let _ = self.socket.send_to(&packet, (address, PORT)).await;
     }
 
-    /// Receives answers until `until`.
+    /// Receives responses until `deadline`.
     async fn receive(&mut self, start: Instant, deadline: Instant) -> io::Result<()> {
         let mut response = vec![0; usize::from(u16::MAX)];
         while let Ok(received) = timeout_at(deadline, self.socket.recv_from(&mut response)).await {

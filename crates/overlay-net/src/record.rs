@@ -1,5 +1,5 @@
-//! What survives a crash of the daemon: one small file per network and sandbox in the run directory, beside the files that
-//! namespaces are pinned to. A reboot removes all of it together with everything that it describes.
+//! State that survives a daemon crash: one small file per network and sandbox, stored in the run directory next to the
+//! namespace pins. A reboot removes the records together with the resources that they describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,16 +27,16 @@ const INGRESS: &str = "ingress";
 const TUNNEL: &str = "tunnel";
 const NODES: &str = "nodes";
 
-/// A network as it is on this node. In files, fields keep the names that earlier versions wrote.
+/// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NetworkRecord {
     pub id: String,
     pub name: String,
     pub vni: u32,
     pub subnet: Ipv4Net,
-    #[serde(rename = "more")]
+    #[serde(rename = "extra_subnets")]
     pub extra_subnets: Vec<Ipv4Net>,
-    #[serde(rename = "six")]
+    #[serde(rename = "ipv6")]
     pub ipv6: Option<Ipv6Subnet>,
     pub gateway: Ipv4Addr,
     pub node_address: Ipv4Addr,
@@ -46,37 +46,37 @@ pub(crate) struct NetworkRecord {
     pub reachable: bool,
     pub ingress: bool,
     pub encrypted: bool,
-    /// The number of its uplink.
+    /// Uplink slot number.
     pub slot: Slot,
 }
 
-/// The namespace of one container.
+/// Persistent state of a container's network namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SandboxRecord {
     pub id: String,
-    /// The attachment of each link `eth0`, `eth1`, …; none where the container has left the network.
+    /// Attachment of each link (`eth0`, `eth1`, …), or `None` if that link was disconnected.
     #[serde(rename = "attachments")]
     pub links: Vec<Option<Attachment>>,
     pub ports: Vec<BoundPort>,
-    #[serde(rename = "lans", default)]
+    #[serde(rename = "macvlans", default)]
     pub macvlans: Vec<MacvlanAttachment>,
-    /// The first of the host's user ids that its user namespace has, if it has one of its own.
+    /// First host UID mapped into the container's user namespace, if it has one.
     #[serde(default)]
     pub ids: Option<u32>,
 }
 
-/// A container's link into a network of the hosts' own.
+/// A container's attachment to a macvlan network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MacvlanAttachment {
-    #[serde(rename = "lan")]
+    #[serde(rename = "network")]
     pub network: MacvlanNetwork,
-    /// Its number among the container's links.
+    /// Position among the container's interfaces.
     pub position: usize,
     pub address: Ipv4Addr,
 }
 
 impl SandboxRecord {
-    /// Attachments in the order in which the container joined the networks.
+    /// Returns the attachments in the order they were added.
     pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
         self.links.iter().flatten()
     }
@@ -85,20 +85,20 @@ impl SandboxRecord {
         self.attachments().any(|a| a.network_id == network)
     }
 
-    /// The number of the next link. It comes after all others, so that the default route stays where it is.
+    /// Returns the position for the next link. New links are appended so that the default route does not change.
     pub fn next_position(&self) -> usize {
         let macvlans = self.macvlans.iter().map(|attachment| attachment.position + 1);
         macvlans.max().unwrap_or_default().max(self.links.len())
     }
 
-    /// Adds an attachment by the next link.
+    /// Adds an attachment at the next position.
     pub fn attach(&mut self, attachment: Attachment) {
         let position = self.next_position();
         self.links.resize(position, None);
         self.links.push(Some(attachment));
     }
 
-    /// Removes an attachment. Other links keep their numbers.
+    /// Removes an attachment. The remaining links keep their positions.
     pub fn detach(&mut self, attachment: &Attachment) {
         self.links.iter_mut().for_each(|link| drop(link.take_if(|other| other == attachment)));
         let used = self.links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
@@ -106,29 +106,29 @@ impl SandboxRecord {
     }
 }
 
-/// A host port and how it leads to a container.
+/// Mapping from a host port to a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BoundPort {
-    /// The requested port, with the port number that it really has.
+    /// The requested port, with the assigned port number filled in.
     pub port: HostPort,
-    /// The network through which the container is reached.
+    /// ID of the network that carries the traffic.
     pub network_id: String,
     /// The container's address in that network.
     pub address: Ipv4Addr,
-    /// The port at the network's end of the uplink that stands for this one.
+    /// Corresponding port on the network-side end of the uplink.
     pub inner: u16,
 }
 
-/// The directory of records and pins.
+/// Store for records and namespace pins.
 #[derive(Clone)]
 pub(crate) struct Records {
     dir: PathBuf,
-    /// Files that could not be written yet, with their contents.
+    /// Contents of files that could not be written yet.
     pending: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
 }
 
 impl fmt::Debug for Records {
-    /// Leaves out unwritten files, which may hold keys.
+    /// Omits pending writes, which may contain keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Records").field("dir", &self.dir).finish_non_exhaustive()
     }
@@ -154,7 +154,7 @@ impl NetworkRecord {
         }
     }
 
-    /// All IPv4 subnets.
+    /// Returns all IPv4 subnets.
     pub fn subnets(&self) -> impl Iterator<Item = Ipv4Net> {
         std::iter::once(self.subnet).chain(self.extra_subnets.iter().copied())
     }
@@ -178,17 +178,17 @@ impl Records {
         self.dir.join(SANDBOX).join(id)
     }
 
-    /// The directory of `swarmd-wireguard` and its socket.
+    /// Returns the directory that contains the `swarmd-wireguard` control socket.
     pub fn tunnel_dir(&self) -> PathBuf {
         self.dir.join(TUNNEL)
     }
 
-    /// Ids of networks whose namespaces are pinned, with or without a record.
+    /// Returns the IDs of all networks with a pinned namespace, whether or not they have a record.
     pub async fn network_pins(&self) -> Result<Vec<String>> {
         list_file_names(&self.dir.join(NETWORK)).await
     }
 
-    /// Ids of sandboxes whose namespaces are pinned, with or without a record.
+    /// Returns the IDs of all sandboxes with a pinned namespace, whether or not they have a record.
     pub async fn sandbox_pins(&self) -> Result<Vec<String>> {
         list_file_names(&self.dir.join(SANDBOX)).await
     }
@@ -205,7 +205,7 @@ impl Records {
         Ok(load(&self.file(INGRESS, "ports")).await?.unwrap_or_default())
     }
 
-    /// Data-path addresses of the other nodes.
+    /// Loads the data-path addresses of the other nodes.
     pub async fn nodes(&self) -> Result<Option<BTreeSet<Ipv4Addr>>> {
         load(&self.file(NODES, "addresses")).await
     }
@@ -218,7 +218,7 @@ impl Records {
         self.discard_and_remove(self.file(NODES, "addresses")).await
     }
 
-    /// This node's keys for encrypted networks.
+    /// Loads this node's keys for encrypted networks.
     pub async fn keyring(&self) -> Result<Keyring> {
         Ok(load(&self.file(TUNNEL, "keys")).await?.unwrap_or_default())
     }
@@ -231,7 +231,7 @@ impl Records {
         save(&self.file(NETWORK, &record.id), record).await
     }
 
-    /// For a network that exists already.
+    /// Updates the record of an existing network.
     pub async fn update_network(&self, record: &NetworkRecord) -> Result<()> {
         self.update(self.file(NETWORK, &record.id), record).await
     }
@@ -257,7 +257,7 @@ impl Records {
         remove_if_exists(&file).await
     }
 
-    /// Writes the records that could not be written before, until one fails again.
+    /// Retries pending writes, stopping at the first failure.
     pub async fn write_pending(&self) {
         let mut pending = self.pending.lock().await;
         while let Some((path, bytes)) = pending.first_key_value() {
@@ -268,15 +268,15 @@ impl Records {
         }
     }
 
-    /// Records a change of something that exists. If the disk is full the change goes on all the same, and
-    /// [`Records::write_pending`] writes the record later. What does not exist yet must be saved first instead: after a crash
-    /// nobody would know of it otherwise.
+    /// Updates the record of an existing resource. If the write fails, for example on a full disk, the update still
+    /// succeeds and [`Records::write_pending`] retries later. New resources must be saved before they are created
+    /// instead, or a crash would orphan them.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
         let bytes = encode(&path, value)?;
         let mut pending = self.pending.lock().await;
         pending.remove(&path);
         if let Err(error) = write(&path, bytes.clone()).await {
-            tracing::warn!(%error, "could not write a record of the network, it is written later");
+            tracing::warn!(%error, "failed to write network record; will retry");
             pending.insert(path, bytes);
         }
         Ok(())
@@ -322,7 +322,7 @@ fn encode(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
     bytes.map(Zeroizing::new).context(|| format!("write {}", path.display()))
 }
 
-/// Only root may read the file: some records hold keys.
+/// Writes a file that only root can read, because some records contain keys.
 async fn write(path: &Path, bytes: Zeroizing<Vec<u8>>) -> Result<()> {
     let file = path.to_owned();
     let result =

@@ -1,4 +1,5 @@
-//! What callers hand in and get back: tables of addresses, attachments, ports. Plain values, with the checks that need no kernel.
+//! Input and output types of the data plane: network tables, attachments and ports, with the validation that needs no
+//! kernel access.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,216 +12,215 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
 
-/// Largest VXLAN network identifier.
+/// Maximum VXLAN network identifier.
 const MAX_VNI: u32 = (1 << 24) - 1;
 
-/// Most addresses that the ingress network may have: connection tracking zones have 16 bits, and each node has one by its
-/// address.
+/// Maximum number of addresses in the ingress network. Each node's 16-bit conntrack zone is derived from its address.
 const MAX_INGRESS_ADDRESSES: u64 = 1 << 16;
 
-/// Smallest and largest MTU of a network.
+/// Valid MTU range, in bytes.
 const MTU_RANGE: RangeInclusive<u32> = 576..=65_485;
 
-/// The longest prefix of an IPv6 subnet: IPv4 addresses fit into what is left.
+/// Maximum IPv6 prefix length. The host part must be able to hold an IPv4 address.
 const MAX_IPV6_PREFIX_LEN: u8 = 96;
 
-/// Longest id that may name a file under the run directory.
+/// Maximum length of an ID, which is used as a file name in the run directory.
 const MAX_ID_LEN: usize = 128;
 
-/// Ids of networks and sandboxes that begin so belong to the node itself, whatever cluster it is in.
+/// ID prefix of node-local networks and sandboxes, which are independent of cluster membership.
 pub const NODE_PREFIX: &str = "node-";
 
-/// Everything that one node must know of one network. It is applied as a whole.
+/// Complete desired state of a network on one node. Applied as a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkTable {
-    /// Id of the network: 1 to 128 letters, digits, `-`, `_`, `.`.
+    /// Network ID: 1 to 128 letters, digits, `-`, `_` or `.`.
     pub id: String,
-    /// Name, for messages only.
+    /// Network name, used only in messages.
     pub name: String,
-    /// VXLAN network identifier, 1 to 2^24-1; 0 makes a network of this node only.
+    /// VXLAN network identifier from 1 to 2^24-1, or 0 for a node-local network.
     pub vni: u32,
-    /// The first subnet, which has the gateway.
+    /// Primary subnet, which contains the gateway.
     pub subnet: Ipv4Net,
-    /// Subnets that the network was given when the first one was full.
+    /// Subnets that were added after the primary subnet was exhausted.
     pub extra_subnets: Vec<Ipv4Net>,
-    /// The IPv6 subnet, when the network has one.
+    /// IPv6 subnet, if enabled.
     pub ipv6: Option<Ipv6Subnet>,
-    /// Gateway of every container, the same on all nodes.
+    /// Gateway address for all containers. Identical on all nodes.
     pub gateway: Ipv4Addr,
-    /// This node's own address in the network, the source of hairpin and ingress connections. It is different on every node; a
-    /// network of one node may use the gateway.
+    /// This node's address in the network, used as the source of hairpin and ingress connections. Unique per node. A
+    /// node-local network may use the gateway address.
     pub node_address: Ipv4Addr,
-    /// Largest packet of a container in bytes. When absent, it is what the underlay carries.
+    /// Container MTU in bytes. Derived from the underlay if `None`.
     pub mtu: Option<u32>,
-    /// Containers reach nothing outside the network.
+    /// Whether containers are isolated from external networks.
     pub internal: bool,
-    /// The host reaches containers at their own addresses. Nothing else that it reaches may have the same.
+    /// Whether the host has routes to the container addresses. The subnets must not overlap other host routes.
     pub reachable: bool,
-    /// The network that carries published ports. There is at most one. Containers on it have their default route through it, so
-    /// that replies leave where requests came in.
+    /// Whether this is the ingress network, which carries published ports. At most one exists. Attached containers use
+    /// it as their default route, so that replies return through the entry node.
     pub ingress: bool,
     /// Whether packets to other nodes are encrypted.
     pub encrypted: bool,
-    /// The other nodes of the network.
+    /// The other nodes in the network.
     pub peers: Vec<Peer>,
-    /// Containers on the other nodes. The connections of one that is not listed any more are ended.
+    /// Containers on other nodes. Connections to an endpoint are terminated when it is removed from this list.
     pub endpoints: Vec<RemoteEndpoint>,
-    /// The virtual addresses of services.
+    /// Virtual IPs of services.
     pub vips: Vec<Vip>,
 }
 
-/// The IPv6 subnet of a network. Everything that has an IPv4 address has an IPv6 one that follows from it.
+/// IPv6 subnet of a network. Each IPv6 address is derived from the corresponding IPv4 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ipv6Subnet {
-    /// The subnet, at most /96.
+    /// The subnet, with a prefix length of at most 96.
     pub subnet: Ipv6Net,
-    /// Gateway of every container, the same on all nodes.
+    /// Gateway address for all containers. Identical on all nodes.
     pub gateway: Ipv6Addr,
 }
 
-/// Another node of a network.
+/// Another node in a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Id of the node, which it cannot choose itself.
+    /// Node ID. A node cannot choose its own ID.
     pub id: String,
     /// Data-path address of the node.
     pub underlay: IpAddr,
-    /// The node's own address in the network, which the cluster gave it and no other node.
+    /// The node's unique address in the network, allocated by the cluster.
     pub node_address: Ipv4Addr,
-    /// MTU of the node's own link, where that is known.
+    /// MTU of the node's underlay link, if reported.
     pub mtu: Option<u32>,
 }
 
 /// A container on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteEndpoint {
-    /// Its address in the network.
+    /// Container address.
     pub address: Ipv4Addr,
-    /// Its node's own address in the network; the node must be among the peers.
+    /// Address of the container's node in the network. The node must be listed in the peers.
     pub node_address: Ipv4Addr,
 }
 
-/// A virtual address and the containers that answer it. A backend that is left out while its endpoint is still listed is
-/// draining: new connections go elsewhere, established ones stay.
+/// A virtual IP and its backends. A container that is removed from the backends but is still listed as an endpoint is
+/// draining: it receives no new connections, but established ones continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vip {
-    /// The virtual address.
+    /// The virtual IP address.
     pub address: Ipv4Addr,
-    /// Containers that take new connections. When empty, connections are refused at once.
+    /// Containers that accept new connections. If empty, connections are rejected immediately.
     pub backends: Vec<Ipv4Addr>,
-    /// How connections are distributed over the backends.
+    /// Load-balancing settings.
     pub balance: Balance,
 }
 
-/// How connections are distributed over the backends of a virtual address, and how long silent ones last.
+/// Load-balancing policy and idle timeout of a virtual IP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Balance {
-    /// How the backend of a new connection is chosen.
+    /// Backend selection policy for new connections.
     pub policy: Policy,
-    /// Seconds after which a silent TCP connection is reset with its next packet; [`IDLE_MAX`] when absent.
+    /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to [`IDLE_MAX`].
     pub idle: Option<u32>,
 }
 
-/// Longest time in seconds that a silent TCP connection may be kept, which is also the kernel's default.
+/// Maximum TCP idle timeout in seconds, which is also the kernel default.
 pub const IDLE_MAX: u32 = 5 * 24 * 3600;
 
-/// Which backend gets a new connection.
+/// Backend selection policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Each backend in turn.
+    /// Selects the backends in rotation.
     #[default]
     RoundRobin,
-    /// Any backend, all with the same probability.
+    /// Selects a backend uniformly at random.
     Random,
-    /// The same backend for all connections of one client, as long as the backends do not change.
+    /// Selects the same backend for all connections from a client, as long as the backends do not change.
     SourceHash,
 }
 
-/// What applying a table has done.
+/// Result of applying a network table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyResult {
-    /// Kernel objects that were created, replaced or deleted.
+    /// Number of kernel objects that were created, replaced or deleted.
     pub changes: usize,
-    /// Largest packet of a container in bytes.
+    /// Container MTU in bytes.
     pub mtu: u32,
 }
 
-/// One network of a container.
+/// A container's attachment to a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// A network applied before on this node.
+    /// ID of a network that has already been applied on this node.
     pub network_id: String,
-    /// The container's address in its subnet.
+    /// The container's address in the network.
     pub address: IpAddr,
-    /// The hardware address of its link. Without one, it follows from the address.
+    /// MAC address of the link. Derived from `address` if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<[u8; 6]>,
-    /// More addresses, by which this node and its other containers reach the container too.
+    /// Secondary addresses, reachable from this node and its containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra: Vec<IpAddr>,
 }
 
 impl Attachment {
-    /// With one address.
+    /// Creates an attachment with a single address.
     pub fn new(network_id: impl Into<String>, address: impl Into<IpAddr>) -> Self {
         let (network_id, address) = (network_id.into(), address.into());
         Self { network_id, address, mac: None, extra: Vec::new() }
     }
 }
 
-/// A network of the hosts' own that containers join through a link of this host (macvlan).
+/// A physical network that containers join through a macvlan device on a host link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MacvlanNetwork {
-    /// The link of this host.
+    /// Name of the parent link on this host.
     pub parent: String,
-    /// Which others the containers reach.
+    /// Macvlan isolation mode.
     pub mode: MacvlanMode,
     /// The network's subnet.
     pub subnet: Ipv4Net,
-    /// The default gateway, unless containers are to reach nothing outside.
+    /// Default gateway, or `None` to disable external access.
     pub gateway: Option<Ipv4Addr>,
 }
 
-/// Which others the containers on one link of the host reach, as ip-link(8) has it.
+/// Macvlan mode, which controls traffic between containers on the same parent link. See ip-link(8).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MacvlanMode {
-    /// The network and each other.
+    /// Containers can reach the network and each other.
     #[default]
     Bridge,
-    /// Only the network.
+    /// Containers can reach the network but not each other.
     Private,
-    /// The network, and each other if its switch sends their packets back.
+    /// Containers can reach each other only if the external switch reflects their packets.
     Vepa,
 }
 
-/// A port of the host that leads to one container.
+/// A host port that forwards to a single container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
-    /// Only on this address of the host; on all of them when absent.
+    /// Host address to bind, or `None` for all addresses.
     pub host_ip: Option<IpAddr>,
-    /// Port on the host. With 0 the kernel chooses a free one.
+    /// Host port. If 0, the kernel assigns an ephemeral port.
     pub published: u16,
-    /// Port of the container.
+    /// Container port.
     pub target: u16,
     /// The transport protocol.
     pub protocol: Protocol,
 }
 
-/// A port of every node that leads to a service, through the ingress network.
+/// A routing mesh port, published on every node and forwarded to a service through the ingress network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IngressPort {
     /// The transport protocol.
     pub protocol: Protocol,
-    /// Port on the node.
+    /// Node port.
     pub published: u16,
-    /// Port of the containers.
+    /// Container port.
     pub target: u16,
-    /// The service's virtual address on the ingress network.
+    /// The service's virtual IP on the ingress network.
     pub vip: Ipv4Addr,
-    /// Only on this address of the node; on all of them when absent.
+    /// Node address to bind, or `None` for all addresses.
     #[serde(default)]
     pub host_ip: Option<Ipv4Addr>,
-    /// Only containers of this node answer. A node without any refuses connections.
+    /// Whether to forward only to local containers. A node without a local backend rejects connections.
     #[serde(default)]
     pub local: bool,
 }
@@ -237,16 +237,16 @@ pub enum Protocol {
 /// A container's network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sandbox {
-    /// The file that the namespace is pinned to.
+    /// Path that the namespace is pinned to.
     pub netns: PathBuf,
-    /// If a user namespace owns it: the first of the 65,536 user ids of the host that the container's ids stand for.
+    /// First of the 65,536 host UIDs mapped into the container, if a dedicated user namespace owns the sandbox.
     pub ids: Option<u32>,
-    /// The requested host ports, with the port numbers that they really have.
+    /// The requested host ports, with the assigned port numbers filled in.
     pub host_ports: Vec<HostPort>,
 }
 
 impl Protocol {
-    /// The name in lower case.
+    /// Returns the lowercase protocol name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -255,7 +255,7 @@ impl Protocol {
         }
     }
 
-    /// The number in the IP header.
+    /// Returns the IP protocol number.
     pub(crate) fn number(self) -> u8 {
         match self {
             Self::Tcp => libc::IPPROTO_TCP as u8,
@@ -272,48 +272,50 @@ impl fmt::Display for Protocol {
 }
 
 impl Ipv6Subnet {
-    /// The IPv6 address of whoever has this IPv4 address in the network: the latter is its last 32 bits.
+    /// Returns the IPv6 address derived from an IPv4 address, which forms its low 32 bits.
     pub fn derive_address(&self, address: Ipv4Addr) -> Ipv6Addr {
         Ipv6Addr::from_bits(self.subnet.network().to_bits() | u128::from(address.to_bits()))
     }
 }
 
 impl NetworkTable {
-    /// All IPv4 subnets.
+    /// Returns all IPv4 subnets.
     pub fn subnets(&self) -> impl Iterator<Item = Ipv4Net> {
         std::iter::once(self.subnet).chain(self.extra_subnets.iter().copied())
     }
 
-    /// Refuses tables that cannot be right, naming the value.
+    /// Validates the table. The error identifies the invalid value.
     pub(crate) fn validate(&self) -> Result<()> {
         validate_id("network", &self.id)?;
         if self.vni > MAX_VNI {
-            return Err(self.invalid(format!("VNI {} is not in 0 to {MAX_VNI}", self.vni)));
+            return Err(self.invalid(format!("invalid VNI {}: expected 0 to {MAX_VNI}", self.vni)));
         }
         if self.vni == 0 && !self.peers.is_empty() {
-            return Err(self.invalid("it has peers but no VNI".to_owned()));
+            return Err(self.invalid("a network with peers requires a VNI".to_owned()));
         }
         if self.vni == 0 && self.encrypted {
-            return Err(self.invalid("it is encrypted, and on this node only".to_owned()));
+            return Err(self.invalid("a node-local network cannot be encrypted".to_owned()));
         }
         let size: u64 = self.subnets().map(|subnet| 1_u64 << (32 - subnet.prefix_len())).sum();
         if self.ingress && size > MAX_INGRESS_ADDRESSES {
-            let reason =
-                format!("it has {size} addresses, and {MAX_INGRESS_ADDRESSES} are the most");
+            let reason = format!(
+                "ingress network has {size} addresses; the maximum is {MAX_INGRESS_ADDRESSES}"
+            );
             return Err(self.invalid(reason));
         }
         if let Some(mtu) = self.mtu
             && !MTU_RANGE.contains(&mtu)
         {
             let (min, max) = MTU_RANGE.into_inner();
-            return Err(self.invalid(format!("MTU {mtu} is not in {min} to {max}")));
+            return Err(self.invalid(format!("invalid MTU {mtu}: expected {min} to {max}")));
         }
         if let Some(ipv6) = self.ipv6
             && (ipv6.subnet.prefix_len() > MAX_IPV6_PREFIX_LEN
                 || !ipv6.subnet.contains(&ipv6.gateway))
         {
             let (subnet, gateway) = (ipv6.subnet, ipv6.gateway);
-            let reason = format!("IPv6 gateway {gateway} is not in {subnet}, or that is not a /96");
+            let reason =
+                format!("IPv6 subnet {subnet} must be /96 or larger and contain gateway {gateway}");
             return Err(self.invalid(reason));
         }
         for (label, address) in [("gateway", self.gateway), ("node address", self.node_address)] {
@@ -329,7 +331,9 @@ impl NetworkTable {
             self.ensure_in_subnet("endpoint", endpoint.address)?;
             if !nodes.contains(&endpoint.node_address) {
                 let (address, node) = (endpoint.address, endpoint.node_address);
-                return Err(self.invalid(format!("endpoint {address} is on {node}, not a peer")));
+                return Err(self.invalid(format!(
+                    "endpoint {address} is on node {node}, which is not a peer"
+                )));
             }
         }
         for vip in &self.vips {
@@ -337,7 +341,7 @@ impl NetworkTable {
             if let Some(idle) = vip.balance.idle
                 && !(1..=IDLE_MAX).contains(&idle)
             {
-                let reason = format!("idle timeout {idle} s is not in 1 to {IDLE_MAX}");
+                let reason = format!("invalid idle timeout {idle} s: expected 1 to {IDLE_MAX}");
                 return Err(self.invalid(reason));
             }
         }
@@ -357,7 +361,7 @@ impl NetworkTable {
     }
 }
 
-/// Refuses ids that cannot be a file name.
+/// Rejects IDs that are not safe to use as file names.
 pub(crate) fn validate_id(kind: &str, id: &str) -> Result<()> {
     let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let is_well_formed = !id.is_empty() && id.len() <= MAX_ID_LEN && !id.starts_with('.');
@@ -365,11 +369,11 @@ pub(crate) fn validate_id(kind: &str, id: &str) -> Result<()> {
         return Ok(());
     }
     Err(NetError::Invalid(format!(
-        "{kind} id {id:?} is not 1 to {MAX_ID_LEN} letters, digits, '-', '_' or '.'"
+        "invalid {kind} ID {id:?}: expected 1 to {MAX_ID_LEN} letters, digits, '-', '_' or '.'"
     )))
 }
 
-/// The address if it is an IPv4 one. The error says what it was for.
+/// Returns `address` as an IPv4 address, or [`NetError::Unsupported`] with `label` if it is IPv6.
 pub(crate) fn ipv4(label: &str, address: IpAddr) -> Result<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Ok(address),

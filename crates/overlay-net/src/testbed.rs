@@ -1,4 +1,4 @@
-//! What several tests need: namespaces that are removed when dropped, and the table of a small network.
+//! Shared test fixtures: temporary namespaces and a small network table.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use crate::kernel::netns;
 use crate::kernel::netns::NetNs;
 use crate::table::{NetworkTable, Peer, RemoteEndpoint};
 
-/// A directory of namespaces that goes away with everything pinned beneath it.
+/// A temporary directory of pinned namespaces, all of which are removed on drop.
 pub(crate) struct Scratch {
     dir: tempfile::TempDir,
 }
@@ -38,13 +38,13 @@ fn unpin_recursive(dir: PathBuf) {
         if path.is_dir() {
             unpin_recursive(path);
         } else if netns::is_pinned(&path) {
-            // A pin that cannot be removed must not hide the failure that ended the test.
+            // Ignore errors so that cleanup does not mask the original test failure.
             let _ = netns::delete(&path);
         }
     }
 }
 
-/// A network with one other node, which has one container.
+/// Returns a network with one peer that runs one container.
 pub(crate) fn table() -> NetworkTable {
     NetworkTable {
         id: "n1".to_owned(),

@@ -1,6 +1,5 @@
-//! Encrypted networks: makes sure that `swarmd-wireguard` runs, and that it knows the other nodes and this node's networks. That
-//! process may outlive this one and the other way round, so whenever a network is applied, what it has is compared with what it
-//! should have.
+//! Supervises `swarmd-wireguard` and configures it with the peers and this node's encrypted networks. Either process can
+//! outlive the other, so the tunnel's state is reconciled every time a network is applied.
 
 mod connection;
 mod plan;
@@ -24,41 +23,41 @@ use crate::kernel::netns::NetNs;
 use crate::record::Records;
 use crate::table::NetworkTable;
 
-/// What encrypted networks need to know of the cluster.
+/// Cluster-wide configuration for encrypted networks.
 #[derive(Clone, Debug, Default)]
 pub struct Mesh {
-    /// The secrets that all nodes share, one for each epoch.
+    /// Shared cluster secrets, one per epoch.
     pub secrets: Vec<Secret>,
     /// The other nodes.
     pub peers: Vec<MeshPeer>,
 }
 
-/// Another node.
+/// A peer in the WireGuard mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeshPeer {
-    /// Id of the node.
+    /// Node ID.
     pub id: String,
-    /// Its data-path address.
+    /// Data-path address.
     pub underlay: Ipv4Addr,
-    /// Its keys.
+    /// Public keys.
     pub keys: Vec<TunnelKey>,
 }
 
-/// The port of encrypted networks. It follows the one of other networks, so that one setting is enough for both.
+/// Returns the UDP port for encrypted networks. It is the VXLAN port plus one, so a single setting covers both.
 pub fn mesh_port(vxlan_port: u16) -> u16 {
     vxlan_port.saturating_add(1)
 }
 
-/// The encrypted networks of this node.
+/// Manages this node's encrypted networks.
 #[derive(Debug)]
 pub(crate) struct Tunnel {
     keyring: tokio::sync::Mutex<Keyring>,
-    // Only locked on threads that may block.
+    // Only locked on threads that are allowed to block.
     process: Arc<Mutex<Process>>,
     exited: Arc<Notify>,
 }
 
-/// The address and port at which this node receives packets of networks that are not encrypted.
+/// Address and port on which this node receives unencrypted overlay traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LocalEndpoint {
     pub address: Ipv4Addr,
@@ -66,15 +65,15 @@ pub(crate) struct LocalEndpoint {
 }
 
 impl Tunnel {
-    /// `ring` has the keys of an earlier daemon, and `adopted` the VNIs of its encrypted networks.
+    /// Creates the manager. `keyring` and `restored` are the keys and encrypted network VNIs left by a previous daemon.
     pub fn new(launcher: Launcher, keyring: Keyring, restored: Vec<u32>) -> Self {
         let exited = launcher.exited.clone();
         let process = Arc::new(Mutex::new(Process::new(launcher, restored)));
         Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
     }
 
-    /// Makes this node a new key if there is a new secret, and tells the process of the other nodes. Returns the keys that the
-    /// other nodes must know.
+    /// Generates a new key if there is a new secret and sends the peers to the tunnel process. Returns the keys to
+    /// distribute to the other nodes.
     pub async fn set_mesh(
         &self,
         local: LocalEndpoint,
@@ -95,14 +94,14 @@ impl Tunnel {
         Ok(keyring.keys.iter().map(OwnKey::node_key).collect())
     }
 
-    /// Forgets this node's keys. The next secret makes new ones.
+    /// Deletes this node's keys. New keys are generated when the next secret is received.
     pub async fn delete_keys(&self, records: &Records) -> Result<()> {
         let mut keyring = self.keyring.lock().await;
         *keyring = Keyring::default();
         records.delete_keyring().await
     }
 
-    /// Tells the process of a network and of its device, which is given by its index and its namespace.
+    /// Sends a network and its device to the tunnel process. `device` is the interface index and its namespace.
     pub async fn set_network(&self, table: &NetworkTable, device: (u32, NetNs)) -> Result<()> {
         if self.keyring.lock().await.keys.is_empty() {
             return Err(NetError::SecretUnavailable(table.name.clone()));
@@ -111,17 +110,17 @@ impl Tunnel {
         self.with_process(move |process| process.set_network(desired, device)).await
     }
 
-    /// Removes a network of this node. The process ends with the last one.
+    /// Removes a network. The process is stopped when the last network is removed.
     pub async fn remove_network(&self, vni: u32) -> Result<()> {
         self.with_process(move |process| process.remove_network(vni)).await
     }
 
-    /// The status of the process; none if there are no encrypted networks.
+    /// Returns the process status, or `None` if there are no encrypted networks.
     pub async fn status(&self) -> Result<Option<Status>> {
         self.with_process(Process::reconcile).await
     }
 
-    /// Waits until the process has ended, for whatever reason.
+    /// Waits until the process exits for any reason.
     pub async fn wait_exit(&self) {
         self.exited.notified().await;
     }
@@ -132,6 +131,8 @@ impl Tunnel {
     ) -> Result<T> {
         let process = self.process.clone();
         let result = tokio::task::spawn_blocking(move || work(&mut process.lock())).await;
-        result.map_err(std::io::Error::other).context(|| "talk to swarmd-wireguard".to_owned())?
+        result
+            .map_err(std::io::Error::other)
+            .context(|| "communicate with swarmd-wireguard".to_owned())?
     }
 }

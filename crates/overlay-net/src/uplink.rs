@@ -1,5 +1,5 @@
-//! Addresses of uplinks. An uplink is the pair of links between a network's namespace and the host's. Its addresses are
-//! link-local and unique on the node, so that networks with the same subnet do not conflict.
+//! Uplink address allocation. An uplink is the veth pair between a network's namespace and the host namespace. Its
+//! addresses are link-local and unique per node, so networks with the same subnet do not conflict.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -8,29 +8,29 @@ use ipnet::Ipv4Net;
 
 use crate::error::{NetError, Result};
 
-/// The addresses of all uplinks. The metadata address of cloud providers, 169.254.169.254, is not among them.
+/// Address range for all uplinks. Excludes the cloud metadata address 169.254.169.254.
 pub(crate) const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 19);
-/// The host's own loopback addresses.
+/// The host's loopback range.
 pub(crate) const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
-/// Most uplinks of a node; each has two addresses.
+/// Maximum number of uplinks per node. Each uses two addresses.
 const MAX_SLOTS: u16 = 4096;
 
-/// The number of an uplink on its node.
+/// Index of an uplink on its node.
 pub(crate) type Slot = u16;
 
-/// The lowest free slot.
+/// Returns the lowest unused slot.
 pub(crate) fn allocate_slot(used: &BTreeSet<Slot>) -> Result<Slot> {
     (0..MAX_SLOTS).find(|slot| !used.contains(slot)).ok_or_else(|| {
-        NetError::Invalid(format!("all {MAX_SLOTS} networks of this node are taken"))
+        NetError::Invalid(format!("this node has reached the maximum of {MAX_SLOTS} networks"))
     })
 }
 
-/// The address of the host's end.
+/// Returns the address of the host-side end.
 pub(crate) fn host_end(slot: Slot) -> Ipv4Addr {
     Ipv4Addr::from_bits(RANGE.network().to_bits() + u32::from(slot) * 2)
 }
 
-/// The address of the network's end.
+/// Returns the address of the network-side end.
 pub(crate) fn network_end(slot: Slot) -> Ipv4Addr {
     Ipv4Addr::from_bits(host_end(slot).to_bits() + 1)
 }

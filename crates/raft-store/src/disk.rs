@@ -1,4 +1,4 @@
-//! What a replica keeps on its disk, and how: a database for the log, files that are replaced as a whole, all of it sealed.
+//! Persistent storage for a replica: a database for the log and atomically replaced files, both encrypted.
 
 pub(crate) mod backend;
 pub(crate) mod database;

@@ -1,18 +1,18 @@
-//! An [`Arc`] that hides from the compiler what it holds.
+//! Type-erased [`Arc`] that reduces compile time.
 //!
-//! For each method of an RPC service the compiler proves anew that all it captures is [`Send`]. Through the types of the
-//! Raft library that proof took half of the time in which the managers' crate is compiled. It ends here: a value that is
-//! put in is known to be [`Send`] and [`Sync`], and nobody has to look at it again.
+//! The compiler proves [`Send`] separately for the captures of every RPC method. With the Raft library's types, these
+//! proofs took half of the manager crate's compile time. This wrapper checks [`Send`] and [`Sync`] once, on
+//! construction, and hides the inner type from later checks.
 
 use std::any::Any;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Shares a value between threads. A look at it costs a comparison of two numbers.
+/// Shared pointer with an erased value type. Dereferencing costs one type ID comparison.
 pub(crate) struct ErasedArc<T> {
     value: Arc<dyn Any + Send + Sync>,
-    // A function is `Send` whatever it returns.
+    // A function pointer is `Send` regardless of its return type.
     marker: PhantomData<fn() -> T>,
 }
 
@@ -32,7 +32,10 @@ impl<T: 'static> Deref for ErasedArc<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        #[expect(clippy::expect_used, reason = "only `new` makes one, of a value of this type")]
-        self.value.downcast_ref().expect("it holds what it was made with")
+        #[expect(
+            clippy::expect_used,
+            reason = "`new` is the only constructor and always stores a `T`"
+        )]
+        self.value.downcast_ref().expect("value should have type T")
     }
 }

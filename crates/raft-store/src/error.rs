@@ -1,4 +1,4 @@
-//! What can go wrong, by what the caller can do about it.
+//! Error types, grouped by how the caller can recover.
 
 use std::time::Duration;
 
@@ -6,133 +6,131 @@ use swarm_disk::InsufficientSpace;
 
 use crate::member::Member;
 
-/// Why a read, a transaction or a membership change was not carried out.
+/// Error returned by a read, a transaction or a membership change.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum StoreError {
-    /// Another object of this kind has the id or the name.
+    /// An object of the same kind already uses this ID or name.
     #[error("{kind} {name} already exists")]
     AlreadyExists {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// The name (or id) that is taken.
+        /// Conflicting name or ID.
         name: String,
     },
-    /// No object of this kind has the id.
+    /// The object does not exist.
     #[error("{kind} {id} not found")]
     NotFound {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// The id asked for.
+        /// Requested ID.
         id: String,
     },
-    /// The object was changed since it was read: read again and retry.
+    /// The object was modified since it was read. Read it again and retry.
     #[error(
-        "{kind} {id}: update out of sequence: based on version {expected}, now at version {actual}"
+        "{kind} {id}: update out of sequence: based on version {expected}, current version is \
+         {actual}"
     )]
     OutOfSequence {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// Id of the object.
+        /// Object ID.
         id: String,
         /// Version that the update was based on.
         expected: u64,
-        /// Version that is stored.
+        /// Currently stored version.
         actual: u64,
     },
-    /// An object that cannot be stored.
+    /// The object failed validation.
     #[error("cannot store {kind}: {reason}")]
     Invalid {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// What is wrong with it.
+        /// Description of the validation failure.
         reason: String,
     },
-    /// A request with this id was applied before; nothing was done again.
+    /// A request with this ID was already applied and was not applied again.
     #[error("request {request_id} was already applied at version {version}")]
     Duplicate {
-        /// Id of the request.
+        /// Request ID.
         request_id: String,
-        /// Version at which it was applied.
+        /// Version at which the request was applied.
         version: u64,
     },
-    /// The transaction is too large: split it.
-    #[error("transaction of {size} bytes is too large (at most {limit} bytes)")]
+    /// The transaction exceeds the size limit and must be split.
+    #[error("transaction of {size} bytes is too large (maximum is {limit} bytes)")]
     TooLarge {
-        /// Encoded size, bytes.
+        /// Encoded size in bytes.
         size: usize,
-        /// Largest accepted, bytes.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// Only the leader can do this: go there.
+    /// The operation must be sent to the leader.
     #[error("this manager is not the leader{}", leader.as_ref().map_or_else(
         || " (no leader is known)".to_owned(),
         |l| format!(" (the leader is {} at {})", l.node_id, l.addr),
     ))]
     NotLeader {
-        /// The leader, if one is known.
+        /// Current leader, if known.
         leader: Option<Member>,
     },
-    /// A majority of the managers does not answer. Nothing was changed.
+    /// A majority of managers is unreachable. The store was not modified.
     #[error("no quorum: {reason}")]
     NoQuorum {
-        /// Which managers do not answer, in words.
+        /// Description of the unreachable managers.
         reason: String,
     },
-    /// No majority confirmed the write in time; it may still be applied later. Retry with the same
-    /// request id.
+    /// The write was not confirmed by a majority in time, but may still be applied. Retry with the same request ID.
     #[error(
-        "no confirmation from a majority of the managers within {:.1} s; \
-         the change may still be applied",
+        "timed out after {:.1} s waiting for a majority of managers; the change may still be \
+         applied",
         waited.as_secs_f64()
     )]
     Timeout {
-        /// How long it waited.
+        /// Time spent waiting.
         waited: Duration,
     },
-    /// The disk of this manager is full.
+    /// This manager's disk is full.
     #[error(transparent)]
     InsufficientSpace(#[from] InsufficientSpace),
-    /// Refused because of the membership as it stands; the message says what to do.
+    /// The operation is not allowed with the current membership. The message explains how to proceed.
     #[error("{0}")]
     Rejected(String),
-    /// What lies on the disk is damaged or belongs to other keys: another replica has it whole.
-    #[error("the store is damaged: {0}")]
+    /// The data on disk is corrupted or encrypted with different keys. It can be restored from another replica.
+    #[error("store is corrupted: {0}")]
     Corrupted(String),
-    /// The replica cannot go on: storage is damaged or its core has died. The node must stop.
-    #[error("the store has failed: {0}")]
+    /// Unrecoverable storage or Raft core failure. The node must shut down.
+    #[error("fatal store error: {0}")]
     Fatal(String),
 }
 
 impl StoreError {
-    /// Whether this replica can write nothing more in this term: it leads no longer, or has failed.
+    /// Returns whether this replica can no longer write in the current term, because it lost leadership or failed.
     pub fn is_leadership_lost(&self) -> bool {
         matches!(self, Self::NotLeader { .. } | Self::Fatal(_))
     }
 }
 
-/// Why a reference (id, name or id prefix) names no single object.
+/// Error returned when a reference (ID, name or ID prefix) does not match exactly one object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
-    /// Nothing matches.
+    /// No object matches.
     #[error("{kind} {reference} not found")]
     NotFound {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// The reference that the user gave.
+        /// Reference specified by the user.
         reference: String,
     },
-    /// Several match.
-    #[error(
-        "{kind} {reference} is ambiguous ({count} matches found: {matches}): name one by its id"
-    )]
+    /// Multiple objects match.
+    #[error("{kind} {reference} is ambiguous ({count} matches found: {matches}): specify the ID")]
     Ambiguous {
-        /// Kind in words.
+        /// Object kind.
         kind: &'static str,
-        /// The reference that the user gave.
+        /// Reference specified by the user.
         reference: String,
-        /// How many match.
+        /// Number of matches.
         count: usize,
-        /// The first of them: ids, and what tells them apart.
+        /// IDs and distinguishing details of the first matches.
         matches: String,
     },
 }

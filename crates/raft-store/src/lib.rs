@@ -1,10 +1,9 @@
-//! The replicated state of the cluster: typed tables that every manager holds in memory, changed only by
-//! transactions that Raft has replicated, and kept on disk by a log and snapshots that are
-//! checksummed and sealed.
+//! Replicated cluster state. Every manager holds typed tables in memory, which are modified only by transactions
+//! replicated through Raft. The state is persisted in a checksummed and encrypted log and snapshots.
 //!
-//! It decides nothing about what is stored: callers (the manager's API and its passes) do, on an
-//! immutable [`View`], inside [`Store::transact`]. It opens no sockets: a [`Transport`] is passed
-//! in. It is the only crate that names the consensus library and the databases under it.
+//! This crate contains no business logic: callers (the manager API and the reconcilers) read an immutable [`View`] and
+//! write inside [`Store::transact`]. Networking is provided by the caller through a [`Transport`]. No other crate
+//! depends on the Raft library or the storage backends.
 #![forbid(unsafe_code)]
 
 mod disk;

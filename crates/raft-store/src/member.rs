@@ -1,50 +1,50 @@
-//! Managers as the Raft group knows them.
+//! Raft group members and their status.
 
-/// One member of the Raft group.
+/// Member of the Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Random, nonzero, never used again by another log.
+    /// Random nonzero ID that is never reused for another log.
     pub raft_id: u64,
-    /// Id of the node it runs on.
+    /// ID of the node that runs the member.
     pub node_id: String,
-    /// `host:port` of its listener.
+    /// Listener address as `host:port`.
     pub addr: String,
 }
 
-/// A member and how it is doing, as this replica sees it.
+/// Status of a member as observed by this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberState {
-    /// Its ids and its address.
+    /// Member identity and address.
     pub member: Member,
-    /// Whether its vote counts; a learner's does not yet.
+    /// Whether the member is a voter rather than a learner.
     pub voter: bool,
-    /// Whether it has answered the leader lately. Known to the leader only: on others, true for the
-    /// leader and itself.
+    /// Whether the member recently responded to the leader. Only accurate on the leader; a follower reports `true` for
+    /// the leader and itself.
     pub reachable: bool,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub is_leader: bool,
 }
 
-/// How far a replica is, and what it takes on the disk.
+/// Progress and disk usage of a replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaMetrics {
-    /// Raft term.
+    /// Current Raft term.
     pub term: u64,
-    /// Index of the last entry that its store holds.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// Bytes of the entries in its log.
+    /// Total size of the log entries in bytes.
     pub log_bytes: u64,
-    /// Bytes of its snapshot.
+    /// Snapshot size in bytes.
     pub snapshot_bytes: u64,
 }
 
-/// Who leads, as this replica knows it.
+/// Leadership status as observed by this replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Raft term.
+    /// Current Raft term.
     pub term: u64,
-    /// The leader of that term, if known.
+    /// Leader of the term, if known.
     pub leader: Option<Member>,
-    /// Whether it is this replica, and its store holds all that was committed before.
+    /// Whether this replica is the leader and has applied all entries committed in previous terms.
     pub is_leader: bool,
 }

@@ -1,4 +1,4 @@
-//! The state of a cluster outside of a running replica: archives, and what the files of a stopped replica hold.
+//! Access to cluster state without a running replica: archives and the files of a stopped replica.
 
 pub(crate) mod archive;
 pub(crate) mod recovery;

@@ -1,31 +1,31 @@
-//! The arithmetic of quorums: how many managers must answer, whether those that do suffice, and what is left when some go.
+//! Quorum calculations for the current managers and for planned removals.
 //!
-//! Nothing here asks anybody: the answers are in the members' states. Users are shown the texts.
+//! Reachability is taken from the member states; this module performs no I/O. The `Display` output is shown to users.
 
 use std::fmt::{Display, Formatter};
 
 use crate::member::MemberState;
 
-/// How many of this number of managers must answer for the group to decide anything.
+/// Returns the number of managers required for a quorum in a group of the specified size.
 pub const fn quorum(managers: usize) -> usize {
     managers / 2 + 1
 }
 
-/// The numbers of managers before and after some are removed.
+/// Manager counts before and after a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Removal {
-    /// Voters now.
+    /// Current number of voters.
     pub managers: usize,
-    /// Of them, those that answer.
+    /// Current number of reachable voters.
     pub reachable: usize,
-    /// Voters afterwards.
+    /// Number of voters after the removal.
     pub remaining: usize,
-    /// Of them, those that answer.
+    /// Number of reachable voters after the removal.
     pub remaining_reachable: usize,
 }
 
 impl Removal {
-    /// Of the voters among `members` that `goes` is true of.
+    /// Computes the effect of removing the voters for which `is_removed` returns `true`.
     pub fn new(members: &[MemberState], is_removed: impl Fn(&MemberState) -> bool) -> Self {
         let is_reachable = |m: &&MemberState| m.reachable || m.is_leader;
         let voters = || members.iter().filter(|m| m.voter);
@@ -38,7 +38,7 @@ impl Removal {
         }
     }
 
-    /// Whether those that are left can still decide.
+    /// Returns whether the remaining managers still have a quorum.
     pub fn keeps_quorum(&self) -> bool {
         self.remaining_reachable >= quorum(self.remaining)
     }
@@ -50,7 +50,7 @@ impl Display for Removal {
         let noun = |count| if count == 1 { "manager" } else { "managers" };
         write!(
             f,
-            "{managers} {}, {reachable} reachable, quorum {}: after this {remaining} {}, ",
+            "{managers} {}, {reachable} reachable, quorum {}; after removal: {remaining} {}, ",
             noun(managers),
             quorum(managers),
             noun(remaining),
@@ -62,7 +62,7 @@ impl Display for Removal {
     }
 }
 
-/// Which of some voters answer.
+/// Reachability of a set of voters.
 pub(crate) struct QuorumStatus<'a> {
     reachable: usize,
     unreachable: Vec<&'a str>,
@@ -81,7 +81,7 @@ impl<'a> QuorumStatus<'a> {
         status
     }
 
-    /// How many of them must answer.
+    /// Returns the quorum size.
     fn required(&self) -> usize {
         quorum(self.reachable + self.unreachable.len())
     }
@@ -98,13 +98,15 @@ impl Display for QuorumStatus<'_> {
         if self.has_quorum() {
             return write!(
                 f,
-                "{reachable} of {total} managers answer, but {required} did not in time"
+                "{reachable} of {total} managers are reachable, but {required} did not respond \
+                 in time"
             );
         }
         let unreachable = self.unreachable.join(", ");
         write!(
             f,
-            "{reachable} of {total} managers answer and {required} are needed; no answer from: {unreachable}"
+            "{reachable} of {total} managers are reachable, {required} required; unreachable: \
+             {unreachable}"
         )
     }
 }
@@ -134,19 +136,19 @@ mod tests {
         assert!(!removal.keeps_quorum());
         assert_eq!(
             removal.to_string(),
-            "3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, reachable 1"
+            "3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1"
         );
         let last = without(&group(&[true]), &["m0"]);
         assert!(!last.keeps_quorum());
         assert_eq!(
             last.to_string(),
-            "1 manager, 1 reachable, quorum 1: after this 0 managers, no quorum"
+            "1 manager, 1 reachable, quorum 1; after removal: 0 managers, no quorum"
         );
     }
 
     #[test]
     fn removal_keeps_quorum_if_majority_remains_reachable() {
-        // (who answers, who goes, whether that is allowed)
+        // (reachability, removed nodes, allowed)
         let cases: [(&[bool], &[&str], bool); 7] = [
             (&[true, true, true], &["m1"], true),
             (&[true, true, true], &["m1", "m2"], true),
@@ -173,11 +175,14 @@ mod tests {
     #[test]
     fn distinguishes_slow_quorum_from_lost_quorum() {
         let late = QuorumStatus { reachable: 2, unreachable: vec!["m3"] };
-        assert_eq!(late.to_string(), "2 of 3 managers answer, but 2 did not in time");
+        assert_eq!(
+            late.to_string(),
+            "2 of 3 managers are reachable, but 2 did not respond in time"
+        );
         let lost = QuorumStatus { reachable: 1, unreachable: vec!["m2", "m3"] };
         assert_eq!(
             lost.to_string(),
-            "1 of 3 managers answer and 2 are needed; no answer from: m2, m3"
+            "1 of 3 managers are reachable, 2 required; unreachable: m2, m3"
         );
     }
 }

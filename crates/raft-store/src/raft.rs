@@ -1,7 +1,6 @@
-//! The consensus library's types, filled in with ours, and its storage and network traits,
-//! implemented.
+//! Type configuration for openraft and implementations of its storage and network traits.
 //!
-//! What leaves or enters a process or a disk goes through `wire`.
+//! All data sent over the network or written to disk is encoded by `wire`.
 
 use std::fmt;
 
@@ -23,7 +22,7 @@ pub(crate) mod state_machine;
 pub(crate) mod wire;
 
 openraft::declare_raft_types!(
-    /// Ours: standard Raft (one leader per term), members with names and addresses.
+    /// Type configuration: standard Raft with one leader per term, and members with node IDs and addresses.
     pub(crate) Types:
         D = Command,
         R = Reply,
@@ -41,7 +40,7 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, state_machine::StateSnapshot>;
 
-/// Which node a member of the group is, and where.
+/// Node ID and address of a group member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NodeAddress {
     pub(crate) node_id: String,
@@ -60,12 +59,12 @@ impl From<&Member> for NodeAddress {
     }
 }
 
-/// An encoded [`swarm_api::RaftCommand`]: encoded once, by the proposer.
+/// Encoded [`swarm_api::RaftCommand`]. The proposer encodes it once.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Command(pub(crate) Bytes);
 
 impl fmt::Debug for Command {
-    // Never the content: it may hold secrets.
+    // Omit the content, which may contain secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "command of {} bytes", self.0.len())
     }
@@ -77,6 +76,6 @@ impl fmt::Display for Command {
     }
 }
 
-/// What applying a command came to, told to its proposer.
+/// Result of applying a command, returned to the proposer.
 #[derive(Debug, Clone)]
 pub(crate) struct Reply(pub(crate) Result<(), StoreError>);

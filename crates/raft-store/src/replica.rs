@@ -1,5 +1,4 @@
-//! One member of the Raft group: opens what is on disk, answers the other members, and changes the
-//! group.
+//! Raft group member: opens the on-disk state, serves RPCs from other members and manages membership.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -51,43 +50,43 @@ pub use compaction::LogLimits;
 #[cfg(feature = "simulation")]
 pub use inspect::{Entry, ReplicaStatus};
 
-/// How a replica is set up. Times must be ordered: 4 `heartbeat` < `election.0` < `election.1`.
+/// Replica configuration. The timeouts must satisfy `4 * heartbeat < election.0 < election.1`.
 #[derive(Clone)]
 pub struct ReplicaConfig {
-    /// Folder of its own, made if missing; holds the log and the snapshot.
+    /// Dedicated directory for the log and the snapshot. Created if missing.
     pub dir: PathBuf,
-    /// Id of the node it runs on.
+    /// ID of the local node.
     pub node_id: String,
-    /// `host:port` where the other managers reach it.
+    /// Address advertised to other managers, as `host:port`.
     pub addr: String,
-    /// Seal all that lies in `dir`; kept by the caller in a file that only root can read. More than
-    /// one if [`Replica::reseal`] did not end a rotation.
+    /// Keys that encrypt the contents of `dir`. The caller stores them in a root-only file. Contains multiple keys until
+    /// [`Replica::reseal`] completes a rotation.
     pub data_keys: DataKeys,
-    /// Time between a leader's heartbeats.
+    /// Interval between leader heartbeats.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for a random time in this range calls an election, unless the leader has
-    /// asked for more patience.
+    /// Range of the randomized election timeout. The leader can request a longer timeout.
     pub election: (Duration, Duration),
-    /// Entries after which a snapshot is made.
+    /// Number of entries between snapshots.
     pub snapshot_every: u64,
-    /// Bytes of entries after which a snapshot is made however few they are, unless the last one was
-    /// larger: then as many as that. The log never keeps more than about three times as much.
+    /// Total entry size in bytes that triggers a snapshot regardless of the entry count. The size of the last snapshot
+    /// is used instead if it is larger. The log is bounded to about three times this threshold.
     pub snapshot_bytes: u64,
-    /// Entries kept in the log behind a snapshot, for followers that lag a little.
+    /// Number of entries retained after a snapshot for slow followers.
     pub retained_entries: u64,
-    /// How long a write or a linearizable read waits for a majority.
+    /// Maximum time that a write or linearizable read waits for a majority.
     pub commit_timeout: Duration,
-    /// The database of the log.
+    /// Storage backend for the log.
     pub backend: Backend,
     pub(crate) platform: Platform,
 }
 
 impl ReplicaConfig {
-    /// As short as a write needs that is to be accepted again within 2 s of the leader's death.
+    /// Default election timeout range, chosen so that writes resume within 2 s of a leader failure.
     pub const ELECTION_TIMEOUT: (Duration, Duration) =
         (Duration::from_millis(1000), Duration::from_millis(1500));
 
-    /// Heartbeat 150 ms, election 1–1.5 s, a snapshot every 10,000 entries or 64 MiB, 500 kept.
+    /// Creates a configuration with the defaults: a 150 ms heartbeat, a 1–1.5 s election timeout, a snapshot every
+    /// 10,000 entries or 64 MiB, and 500 retained entries.
     pub fn new(
         dir: impl Into<PathBuf>,
         node_id: impl Into<String>,
@@ -115,31 +114,32 @@ impl ReplicaConfig {
         let sticky_period = Timeouts::sticky_period(self.election.0);
         let config = Config {
             cluster_name: "swarm".into(),
-            // The pacemaker says when to send heartbeats and to call elections. To the library these are the longest waits
-            // for the answers to a heartbeat and to a vote, and for how long a follower votes for nobody but its leader.
+            // `ElectionTimer` triggers heartbeats and elections. openraft only uses these values as the heartbeat and
+            // vote RPC timeouts, and as the period during which a follower rejects other candidates.
             enable_tick: false,
             heartbeat_interval: millis(sticky_period * 4 / 5),
             election_timeout_min: millis(sticky_period * 9 / 10),
             election_timeout_max: millis(sticky_period),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
-            // Those beyond `keep` are purged as the limits say that are in force.
+            // The compactor purges further according to the current log limits.
             max_in_snapshot_log_to_keep: self.retained_entries.max(LogLimits::MAX_RETAINED),
-            // A follower this far behind gets a snapshot instead of entries.
+            // A follower that lags by this many entries receives a snapshot.
             replication_lag_threshold: self.snapshot_every.saturating_mul(2),
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
-            // What was committed last may not be on disk as such: a restarted leader is elected
-            // anew.
+            // The persisted commit index may be stale, so a restarted leader must be re-elected.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
-        config.validate().map_err(|e| StoreError::Rejected(format!("raft settings: {e}")))
+        config
+            .validate()
+            .map_err(|e| StoreError::Rejected(format!("invalid raft configuration: {e}")))
     }
 }
 
-/// Sending and installing a snapshot: 100 MB over a slow link.
+/// Timeout for sending and installing a snapshot, sized for 100 MB over a slow link.
 const SNAPSHOT_TIMEOUT_MS: u64 = 120_000;
 
-/// A member of the group. Copies share it. Call [`Replica::shutdown`] before the last one goes.
+/// Member of the Raft group. Clones share the same state. Call [`Replica::shutdown`] before dropping the last clone.
 #[derive(Clone)]
 pub struct Replica(ErasedArc<Inner>);
 
@@ -152,18 +152,18 @@ struct Inner {
     sealer: Arc<Sealer>,
     // Taken when the core starts.
     machine: parking_lot::Mutex<Option<StateMachine>>,
-    // Settled once this replica has a Raft id: at once, if it has one on disk.
+    // Set once the replica has a Raft ID, which is on open if the ID is already persisted.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     store: Store,
     leadership: watch::Sender<Leadership>,
-    // Ordered by Raft id.
+    // Ordered by Raft ID.
     group: watch::Sender<Vec<Member>>,
     removed: RemovedMembers,
     limits: watch::Sender<LogLimits>,
     fatal: watch::Sender<Option<String>>,
-    // Membership changes, and the start, take turns.
+    // Serializes membership changes and startup.
     membership_lock: Mutex<()>,
-    // Held by one rotation of the data key at a time.
+    // Serializes data key rotations.
     rotation_lock: Mutex<()>,
     cancel: CancellationToken,
     tasks: TaskTracker,
@@ -171,8 +171,8 @@ struct Inner {
 }
 
 impl Replica {
-    /// Opens the folder and goes on where it left off: log, vote, snapshot. Damage fails with
-    /// [`StoreError::Damaged`], which names the file.
+    /// Opens the directory and restores the log, vote and snapshot. Returns [`StoreError::Corrupted`] with the file name
+    /// if the data is corrupted.
     pub async fn open(
         mut config: ReplicaConfig,
         transport: Arc<dyn Transport>,
@@ -183,7 +183,7 @@ impl Replica {
         let sinks = (Arc::clone(&publisher), precomputed.clone());
         let opening = open_storage(config.clone(), fatal.clone(), sinks);
         let opened = opening.await.map_err(open_error)?;
-        // The sealer has them now, and forgets what is rotated away.
+        // The sealer now owns the keys and removes old ones after a rotation.
         config.data_keys.wipe();
         let runtime = RaftRuntime::start(&config.platform).map_err(fatal_error)?;
         let consensus = Arc::default();
@@ -236,7 +236,7 @@ impl Replica {
             state.membership_state.effective().voter_ids().collect()
         };
         let voters = consensus.raft.with_raft_state(voters).await.map_err(fatal_error)?;
-        // Alone, there is nobody to wait for.
+        // A sole voter does not need to wait for the election timeout.
         if voters == [identity.raft_id] {
             consensus.raft.trigger().elect(false).await.map_err(fatal_error)?;
         }
@@ -247,7 +247,7 @@ impl Replica {
         let inner = &self.0;
         let machine = inner.machine.lock().take();
         let Some(machine) = machine else {
-            return Err(StoreError::Rejected("this manager already has a raft id".to_owned()));
+            return Err(StoreError::Rejected("this manager already has a raft ID".to_owned()));
         };
         let (transport, platform) = (Arc::clone(&inner.transport), inner.config.platform.clone());
         let timeouts =
@@ -256,7 +256,7 @@ impl Replica {
         let network = PeerFactory { transport, platform, timer: timer.clone() };
         let config = Arc::new(inner.config.raft_config()?);
         let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);
-        // Whatever it spawns runs where it was made.
+        // Create the core on the Raft runtime, so that its tasks are spawned there.
         let raft =
             inner.runtime.handle().spawn(core).await.map_err(fatal_error)?.map_err(fatal_error)?;
         let resumed = raft.is_initialized().await.map_err(fatal_error)?;
@@ -268,7 +268,7 @@ impl Replica {
             timer: timer.clone(),
             commit_timeout: inner.config.commit_timeout,
         });
-        // Whoever took the machine is the only one to come here.
+        // Cannot fail, because only the caller that took the state machine reaches this point.
         let _ = inner.consensus.set(consensus.clone());
         let timer_task = timer.run(consensus.raft.clone());
         let timer_task = inner.cancel.clone().run_until_cancelled_owned(timer_task);
@@ -277,19 +277,19 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether it is, or was, in a group. Not yet so after [`Self::prepare`], or a
-    /// [`Self::bootstrap`] cut short.
+    /// Returns whether this replica has ever been in a group. Returns `false` after only [`Self::prepare`] or an
+    /// interrupted [`Self::bootstrap`].
     pub fn is_initialized(&self) -> bool {
         self.0.consensus.get().is_some_and(|c| c.in_group())
     }
 
-    /// Its Raft id: set once by [`Self::bootstrap`] or [`Self::prepare`], kept on disk.
+    /// Returns the Raft ID, which is assigned once by [`Self::bootstrap`] or [`Self::prepare`] and persisted.
     pub fn raft_id(&self) -> Option<u64> {
         self.0.consensus.get().map(|c| c.raft_id)
     }
 
-    /// Makes this replica the first and only member of a new group; returns once it leads. Finishes
-    /// what an earlier call that was cut short has begun, under the Raft id of that one.
+    /// Creates a new group with this replica as the only member and waits until it is the leader. An interrupted
+    /// bootstrap is resumed with its original Raft ID.
     pub async fn bootstrap(&self, raft_id: u64) -> Result<(), StoreError> {
         if self.raft_id().is_none() {
             self.prepare(raft_id).await?;
@@ -299,19 +299,19 @@ impl Replica {
         let address = NodeAddress { node_id: config.node_id.clone(), addr: config.addr.clone() };
         let members = BTreeMap::from([(consensus.raft_id, address)]);
         let started = consensus.raft.initialize(members).await;
-        started.map_err(|e| StoreError::Rejected(format!("cannot start a new cluster: {e}")))?;
+        started.map_err(|e| StoreError::Rejected(format!("failed to bootstrap cluster: {e}")))?;
         consensus.wait_for_leadership().await
     }
 
-    /// Takes the Raft id that the leader gave this replica. It then waits to be contacted: the
-    /// leader's [`Replica::add_member`] completes only after this.
+    /// Persists the Raft ID assigned by the leader and starts accepting RPCs. [`Replica::add_member`] on the leader only
+    /// completes after this call.
     pub async fn prepare(&self, raft_id: u64) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         if self.raft_id().is_some() {
-            return Err(StoreError::Rejected("this manager already has a raft id".to_owned()));
+            return Err(StoreError::Rejected("this manager already has a raft ID".to_owned()));
         }
         if raft_id == 0 {
-            return Err(StoreError::Rejected("a raft id cannot be 0".to_owned()));
+            return Err(StoreError::Rejected("raft ID must not be 0".to_owned()));
         }
         let identity = Identity { raft_id, node_id: self.0.config.node_id.clone() };
         let result = self.0.log.set_identity(&identity).await;
@@ -319,42 +319,42 @@ impl Replica {
         self.start(raft_id).await
     }
 
-    /// The replicated store.
+    /// Returns the replicated store.
     pub fn store(&self) -> Store {
         self.0.store.clone()
     }
 
-    /// Who leads; changes as this replica learns of it.
+    /// Returns a receiver for leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.subscribe()
     }
 
-    /// After it, [`Store::view`] holds all that was acknowledged before it was called. Leader only.
+    /// Waits until [`Store::view`] contains all writes acknowledged before this call. Leader only.
     pub async fn read_barrier(&self) -> Result<(), StoreError> {
         self.consensus()?.read_barrier().boxed().await
     }
 
-    /// Adds a member: learner, then, once it has caught up (at most two minutes), voter. Also gives
-    /// a known member its new address. Leader only.
+    /// Adds a member as a learner and promotes it to voter once it has caught up, waiting at most two minutes. Updates
+    /// the address of an existing member. Leader only.
     pub async fn add_member(&self, member: Member) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.add_member(&member).boxed().await
     }
 
-    /// Removes the member on this node; refused if that would lose the quorum. A leader that is to
-    /// remove itself hands over and answers [`StoreError::NotLeader`] with its successor: ask that
-    /// one. Leader only.
+    /// Removes the member on the specified node. Fails if the removal would lose quorum. To remove itself, the leader
+    /// transfers leadership and returns [`StoreError::NotLeader`], and the caller must retry on the successor. Leader
+    /// only.
     pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.remove_member(node_id).boxed().await
     }
 
-    /// Hands leadership to another member that answers. Leader only.
+    /// Transfers leadership to another reachable member. Leader only.
     pub async fn transfer_leadership(&self) -> Result<(), StoreError> {
         self.transfer_leadership_to(|_| true).await
     }
 
-    /// Hands leadership to another member that answers and is `fit`. Leader only.
+    /// Transfers leadership to another reachable member that satisfies `is_eligible`. Leader only.
     pub async fn transfer_leadership_to(
         &self,
         is_eligible: impl Fn(&Member) -> bool + Send,
@@ -362,23 +362,22 @@ impl Replica {
         self.consensus()?.transfer_leadership(is_eligible).boxed().await.map(|_| ())
     }
 
-    /// How long the log may become from now on; until then what [`ReplicaConfig`] says holds.
+    /// Sets the log limits, overriding the initial values from [`ReplicaConfig`].
     pub fn set_log_limits(&self, limits: LogLimits) {
         self.0.limits.send_replace(limits);
     }
 
-    /// An error while its disk is as good as full: then nothing new should be written, so that it can go
-    /// on with what there is.
+    /// Fails if the disk is nearly full. Callers should then avoid adding data, so that the replica can keep operating.
     pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
         self.0.admission.check_disk()
     }
 
-    /// All members, ordered by Raft id; none before this replica is in a group.
+    /// Returns all members, ordered by Raft ID. Empty until this replica joins a group.
     pub fn members(&self) -> Vec<MemberState> {
         self.0.consensus.get().map(|c| c.members()).unwrap_or_default()
     }
 
-    /// How far it is, and what it takes. Looks at the disk.
+    /// Returns progress and disk usage metrics. Accesses the filesystem.
     pub fn metrics(&self) -> ReplicaMetrics {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
         let applied =
@@ -391,7 +390,7 @@ impl Replica {
         }
     }
 
-    /// What an archive of `view`, which is this replica's, covers.
+    /// Returns the archive metadata for `view`, which must belong to this replica.
     pub fn archive_meta(&self, view: &View, saved_at_ns: i64) -> ArchiveMeta {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
         let term = metrics.and_then(|m| m.last_applied).map_or(0, |log_id| log_id.leader_id.term);
@@ -399,27 +398,26 @@ impl Replica {
         ArchiveMeta { index: view.version(), term, saved_at_ns, members }
     }
 
-    /// Who is in the group and where, ordered by Raft id; changes as this replica learns of it,
-    /// which is before a change is committed.
+    /// Returns a receiver for the member list, ordered by Raft ID. It is updated when a change reaches this replica,
+    /// before the change is committed.
     pub fn group(&self) -> watch::Receiver<Vec<Member>> {
         self.0.group.subscribe()
     }
 
-    /// Becomes `Some` when this replica cannot go on (storage failed or is damaged, or the core
-    /// died): the node must stop.
+    /// Returns a receiver that is set to `Some` on an unrecoverable storage or Raft core failure. The node must then shut down.
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal.subscribe()
     }
 
-    /// Stops, writes what waits and closes the files. The store keeps its last view.
+    /// Stops the replica, flushes pending writes and closes the files. The store retains its last view.
     pub async fn shutdown(&self) {
         self.0.cancel.cancel();
         self.0.log.stop_waiting();
         self.0.snapshot.stop_waiting();
         if let Some(consensus) = self.0.consensus.get() {
-            // An error says that the core panicked; there is nothing left to stop then.
+            // An error means that the core panicked and has already stopped.
             if let Err(error) = consensus.raft.shutdown().boxed().await {
-                tracing::error!(%error, "the raft core did not stop cleanly");
+                tracing::error!(%error, "failed to shut down raft core");
             }
         }
         self.0.log.close().await;
@@ -465,20 +463,21 @@ async fn open_storage(
         let snapshot =
             SnapshotFile::new(dir, Arc::clone(&sealer)).with_platform(config.platform.clone());
         let machine = StateMachine::open(snapshot.clone(), publisher, precomputed)?;
-        // Last, because it starts a thread that keeps the file open.
+        // Open the log last, because it starts a thread that keeps the file open.
         let (log, identity) =
             Log::open(config.platform.clone(), backend, Arc::clone(&sealer), fatal)?;
-        // What was purged is in the snapshot, or lost.
+        // Purged entries are lost unless the snapshot covers them.
         if log.purged() > machine.applied() {
-            let message = format!("{}: the snapshot before its log is missing", dir.display());
+            let message =
+                format!("{}: snapshot for the purged log entries is missing", dir.display());
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
         Ok(OpenedStorage { log, snapshot, sealer, machine, identity })
     };
     let opened = platform.blocking(open).await;
-    // The database panics at some kinds of damage; nothing else here does.
+    // Only redb can panic here, which it does on some kinds of corruption.
     let panicked = |_| {
-        let message = format!("{} is damaged", file.display());
+        let message = format!("{} is corrupted", file.display());
         std::io::Error::new(std::io::ErrorKind::InvalidData, message)
     };
     opened.map_err(panicked)?

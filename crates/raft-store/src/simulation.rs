@@ -1,8 +1,7 @@
-//! What simulated groups are made of, for tests that run whole groups by seed: a disk whose power
-//! fails, a processor that is busy, and looks into a replica that production has no use for.
+//! Support for deterministic simulation tests: a disk with power loss, a contended CPU, and replica inspection.
 //!
-//! Everything here runs on the thread that awaits it and takes only tokio's time, so that a run
-//! can be repeated exactly. Compiled only with the feature of this name.
+//! All work runs on the awaiting thread and uses only tokio's clock, so runs are exactly reproducible from a seed.
+//! Requires the `simulation` feature.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -20,39 +19,38 @@ pub use crate::disk::simulated::Disk;
 pub use crate::replica::{Entry, ReplicaStatus};
 
 impl ReplicaConfig {
-    /// Puts the replica on a simulated disk and processor, in place of `dir` and the host's threads.
+    /// Runs the replica on a simulated disk and CPU instead of `dir` and host threads.
     pub fn with_simulation(mut self, disk: Disk, processor: Processor) -> Self {
         self.platform = Platform::Simulated(disk, processor);
         self
     }
 }
 
-/// A number that differs when anything that is replicated does.
+/// Returns a hash of all replicated state.
 pub fn digest(view: &View) -> u64 {
     let mut hasher = DefaultHasher::new();
     view.version().hash(&mut hasher);
-    // Written without a copy of each object: runs of large clusters spend much of their time here.
+    // Hash the encoded chunks to avoid cloning objects. This is a hot path in large simulations.
     for chunk in chunks(&view.0) {
         hasher.write(&chunk);
     }
     hasher.finish()
 }
 
-/// The contents of a call between replicas.
+/// Summary of a Raft RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RpcSummary {
-    /// Raft id of the member that it is meant for.
+    /// Raft ID of the recipient.
     pub target: u64,
-    /// Term that it was sent in.
+    /// Term of the sender.
     pub term: u64,
-    /// Raft id of the member that claims to lead that term; `None` for anything but entries and
-    /// heartbeats.
+    /// Raft ID of the member that claims leadership of the term. Only set for appends and heartbeats.
     pub leader: Option<u64>,
-    /// The call in words.
+    /// Human-readable description.
     pub description: String,
 }
 
-/// Reads a call's body; `None` if it does not decode.
+/// Summarizes an RPC body, or returns `None` if it cannot be decoded.
 pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
     match rpc {
         RaftRpc::Append => {
@@ -61,7 +59,7 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             let request = call.request().ok()?;
             let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
             let description = format!(
-                "append by {leader} of term {term}: {} after {:?}, committed {:?}",
+                "append from {leader} in term {term}: {} entries after {:?}, committed {:?}",
                 request.entries.len(),
                 request.prev_log_id.map(|log_id| (log_id.leader_id.term, log_id.index)),
                 request.leader_commit.map(|log_id| log_id.index),
@@ -76,13 +74,13 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             let kind = if pre { "a pre-vote" } else { "a vote" };
             let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
             let description =
-                format!("{candidate} asks for {kind} in term {term}, log to {last:?}");
+                format!("{candidate} requests {kind} in term {term}, last log {last:?}");
             Some(RpcSummary { target, term, leader: None, description })
         }
         RaftRpc::TransferLeader => {
             let call = TransferCall::decode(body).ok()?;
             let target = call.target;
-            let description = "asked to take over".to_owned();
+            let description = "leadership transfer request".to_owned();
             Some(RpcSummary { target, term: 0, leader: None, description })
         }
     }

@@ -1,4 +1,4 @@
-//! Reading, transactions and subscriptions: one interface, over Raft or alone in memory.
+//! Store interface for reads, transactions and subscriptions, backed by Raft or by memory only.
 
 mod committer;
 
@@ -18,11 +18,11 @@ use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 use committer::Committer;
 
-/// Largest transaction, bytes encoded: a config of 1,000 KiB fits. A command holds two such at most, so a
-/// follower is never sent more at once than it can take in a few heartbeats.
+/// Maximum encoded size of a transaction in bytes, enough for a 1,000 KiB config. A command contains at most two
+/// transactions of this size, so a follower can receive it within a few heartbeats.
 pub const MAX_COMMAND_BYTES: usize = 4 << 20;
 
-/// The store. Copies share it.
+/// Handle to the store. Clones share the same state.
 #[derive(Clone)]
 pub struct Store(ErasedArc<Inner>);
 
@@ -32,7 +32,7 @@ struct Inner {
 }
 
 enum Backend {
-    // Held from the decision until it is applied: each decision sees all before it.
+    // The lock is held until a transaction is applied, so each transaction observes all previous ones.
     Standalone { write_lock: Mutex<()> },
     Replicated(Arc<Committer>),
 }
@@ -44,19 +44,19 @@ impl std::fmt::Debug for Store {
 }
 
 impl Store {
-    /// A store of its own, in memory: same semantics, no Raft.
+    /// Creates an empty in-memory store with the same semantics but without Raft.
     pub fn standalone() -> Store {
         Self::from_view(&View::default())
     }
 
-    /// A store of its own that begins with what `view` shows. What is written there is nowhere else.
+    /// Creates an in-memory store initialized from `view`. Writes do not affect the original store.
     pub fn from_view(view: &View) -> Store {
         let publisher = Publisher::new();
         publisher.replace(Arc::clone(&view.0));
         Self::with_backend(publisher, Backend::Standalone { write_lock: Mutex::new(()) })
     }
 
-    /// The store of a replica.
+    /// Creates the store for a replica.
     pub(crate) fn replicated(
         publisher: Arc<Publisher>,
         consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
@@ -70,29 +70,27 @@ impl Store {
         Store(ErasedArc::new(Inner { publisher, backend }))
     }
 
-    /// The newest view that is applied here. On a follower it may lag; see
-    /// [`crate::Replica::read_barrier`].
+    /// Returns the latest locally applied view. It may be stale on a follower; see [`crate::Replica::read_barrier`].
     pub fn view(&self) -> View {
         self.0.publisher.view()
     }
 
-    /// Follows all commits from now on.
+    /// Subscribes to all future commits.
     pub fn subscribe(&self) -> Subscription {
         self.0.publisher.subscribe()
     }
 
-    /// Follows all commits after `version`, which was that of a view or a commit; [`Lagged`] if
-    /// they are no longer, or not yet, known here.
+    /// Subscribes to all commits after `version`, which must come from a view or a commit. Returns [`Lagged`] if that
+    /// version is no longer or not yet available locally.
     pub fn subscribe_after(&self, version: u64) -> Result<Subscription, Lagged> {
         self.0.publisher.subscribe_after(version)
     }
 
-    /// Runs `decide` on the newest view, and returns once what it wrote is on disk on a majority
-    /// and applied here.
+    /// Runs `body` on the latest view and returns once its writes are durable on a majority and applied locally.
     ///
-    /// Transactions that come while another is on its way to the disks share one command and one
-    /// sync, and yet each sees all before it. `decide` may run several times. If it writes nothing,
-    /// nothing is proposed. `now_ns` is the caller's wall clock. Leader only ([`StoreError::NotLeader`]).
+    /// Transactions that arrive while a command is in flight share one command and one sync, but each observes all
+    /// previous transactions. `body` may run multiple times. A transaction without writes is not proposed. `now_ns` is
+    /// the caller's wall-clock time. Returns [`StoreError::NotLeader`] on followers.
     pub async fn transact<R, E: From<StoreError>>(
         &self,
         now_ns: i64,
@@ -101,9 +99,9 @@ impl Store {
         self.transact_once(now_ns, "", body).await
     }
 
-    /// As [`Self::transact`], but at most once for this `request_id`, also across leaders: a
-    /// repetition of a request that was applied fails with [`StoreError::Duplicate`], which names
-    /// the version to look at. The last 10,000 are known.
+    /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
+    /// request fails with [`StoreError::Duplicate`], which contains the original version. The last 10,000 request IDs
+    /// are retained.
     pub async fn transact_once<R, E: From<StoreError>>(
         &self,
         now_ns: i64,
@@ -119,7 +117,7 @@ impl Store {
     }
 }
 
-/// Decides and applies in one go: nobody else is asked.
+/// Runs and applies a transaction without replication.
 async fn transact_standalone<R, E: From<StoreError>>(
     publisher: &Publisher,
     write_lock: &Mutex<()>,
@@ -135,7 +133,7 @@ async fn transact_standalone<R, E: From<StoreError>>(
     }
     let index = base.version() + 1;
     let mut batch = Batch::new(base, index, now_ns);
-    let aborted = || StoreError::Rejected("the transaction was lost".to_owned());
+    let aborted = || StoreError::Rejected("transaction was aborted".to_owned());
     let mut transaction = batch.begin().ok_or_else(aborted)?;
     let result = body(&mut transaction)?;
     let Some(bytes) = transaction.encoded_size() else { return Ok(result) };

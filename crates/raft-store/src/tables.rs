@@ -1,4 +1,4 @@
-//! All that is replicated, as typed tables in memory, and what changes them: pure, and the same on every replica.
+//! Replicated state as typed in-memory tables, and the deterministic operations that modify them.
 
 pub(crate) mod apply;
 pub(crate) mod batch;

@@ -1,5 +1,4 @@
-//! How replicas reach each other: implemented by the manager over mutually authenticated gRPC, and
-//! in memory by tests.
+//! Transport between replicas. The manager implements it with gRPC over mutual TLS, and tests implement it in memory.
 
 use std::pin::Pin;
 
@@ -7,46 +6,44 @@ use tokio_stream::Stream;
 
 use crate::member::Member;
 
-/// Which call a body belongs to.
+/// Type of a Raft RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRpc {
-    /// Log entries or a heartbeat.
+    /// Appends log entries or sends a heartbeat.
     Append,
-    /// A request for a vote.
+    /// Requests a vote.
     Vote,
-    /// The leader asks the target to take over.
+    /// Transfers leadership to the target.
     TransferLeader,
 }
 
-/// A snapshot on its way, in order; each chunk is at most [`crate::CHUNK_BYTES`] plus a small
-/// frame.
+/// Ordered stream of snapshot chunks. Each chunk is at most [`crate::CHUNK_BYTES`] plus framing overhead.
 pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, TransportError>> + Send>>;
 
-/// Why a call between replicas failed.
+/// Error returned by an RPC between replicas.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// The target could not be reached; another try soon is pointless.
+    /// The target is unreachable, and the caller should back off before retrying.
     #[error("cannot reach manager {addr}: {reason}")]
     Unreachable {
         /// Address of the target.
         addr: String,
-        /// The reason in words.
+        /// Description of the failure.
         reason: String,
     },
-    /// The target was reached but the call failed.
-    #[error("manager {addr} failed the call: {reason}")]
+    /// The target was reached, but the RPC failed.
+    #[error("request to manager {addr} failed: {reason}")]
     Failed {
         /// Address of the target.
         addr: String,
-        /// The reason in words.
+        /// Description of the failure.
         reason: String,
     },
 }
 
-/// Carries opaque bodies to other replicas. Deadlines are set by the caller: a call may be dropped
-/// at any time.
+/// Sends opaque messages to other replicas. The caller enforces timeouts and may drop a call at any time.
 pub trait Transport: Send + Sync + 'static {
-    /// One call and its answer: what the target's [`crate::Replica::handle`] returned.
+    /// Sends an RPC and returns the result of [`crate::Replica::handle`] on the target.
     fn call<'a>(
         &'a self,
         target: &'a Member,
@@ -54,8 +51,7 @@ pub trait Transport: Send + Sync + 'static {
         body: Vec<u8>,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
-    /// Streams a snapshot; the answer is what the target's [`crate::Replica::handle_snapshot`]
-    /// returned.
+    /// Streams a snapshot and returns the result of [`crate::Replica::handle_snapshot`] on the target.
     fn install_snapshot<'a>(
         &'a self,
         target: &'a Member,

@@ -1,5 +1,5 @@
-//! Measures how many tasks a second are placed, by the scheduler alone. Prints a line per figure for `cargo xtask bench
-//! scheduler`: its name, unit and values, with tabs between.
+//! Benchmark of scheduler throughput in placements per second. Prints one tab-separated line per metric (name, unit,
+//! values) for `cargo xtask bench scheduler`.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use swarm_api::{
 use swarm_scheduler::{Candidate, ClusterView, Group, Outcome, schedule};
 
 const ROUNDS: usize = 5;
-/// Tasks of each service.
+/// Number of tasks per service.
 const REPLICAS: usize = 100;
 const ZONES: usize = 5;
 
@@ -29,7 +29,7 @@ fn main() {
     }
 }
 
-/// Places service after service, as they come, and counts placements per second.
+/// Schedules the services one at a time and returns the placements per second.
 fn rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
     let ids: Vec<(String, Vec<String>)> = (0..services)
         .map(|s| {
@@ -45,9 +45,16 @@ fn rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
         let network_drivers = vec!["overlay"];
         let group = Group { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
         let decisions = schedule(&mut cluster, &[group], 0);
-        assert!(decisions.iter().all(|d| matches!(d.outcome, Outcome::Node(_))), "all fit");
+        assert!(
+            decisions.iter().all(|d| matches!(d.outcome, Outcome::Node(_))),
+            "all tasks should be scheduled"
+        );
     }
-    #[expect(clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "a rate")]
+    #[expect(
+        clippy::cast_sign_loss,
+        clippy::cast_precision_loss,
+        reason = "the rate is positive and approximate"
+    )]
     let rate = ((services * REPLICAS) as f64 / start.elapsed().as_secs_f64()) as usize;
     rate
 }
@@ -68,7 +75,7 @@ fn constrained_spec() -> TaskSpec {
     }
 }
 
-/// Ready nodes in zones, half of them with an SSD.
+/// Builds a cluster of ready nodes spread across zones, half of them with an SSD.
 fn cluster(nodes: usize) -> ClusterView {
     let mut cluster = ClusterView::default();
     for n in 0..nodes {

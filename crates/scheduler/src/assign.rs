@@ -1,4 +1,4 @@
-//! Gives one task to the best node that takes it. Where none does, less important tasks may have to make room.
+//! Assigns a task to the best eligible node, falling back to preemption of lower-priority tasks.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::preempt::preempt;
 use crate::search::Search;
 use crate::spread::{Nodes, Rank};
 
-/// The best node for one task, which holds it from now on.
+/// Assigns a task to the best eligible node, reserves its resources and returns the node ID.
 pub(crate) fn assign_best(
     cluster: &mut ClusterView,
     search: &Search<'_>,
@@ -21,7 +21,7 @@ pub(crate) fn assign_best(
     chosen.map(|index| cluster.rankings.ids[index].to_string())
 }
 
-/// One task that is being given to a node.
+/// Assigns one task to the node selected by the decision tree.
 pub(crate) struct Assigner<'a> {
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) search: &'a Search<'a>,
@@ -43,8 +43,8 @@ impl Nodes for Assigner<'_> {
     }
 }
 
-/// The outcome for a task that no node takes as things are: less important ones make room, or it is unschedulable, and `why`
-/// says the reason.
+/// Handles a task that fits on no node: preempts lower-priority tasks if possible, and otherwise reports it as
+/// unschedulable with `reason`.
 pub(crate) fn preempt_or(
     cluster: &mut ClusterView,
     search: &Search<'_>,

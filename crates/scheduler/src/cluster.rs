@@ -1,7 +1,7 @@
-//! All nodes as the scheduler sees them.
+//! The scheduler's view of the cluster.
 //!
-//! The caller keeps the view in step with the store: nodes and tasks are put and removed one by one, in any order, and repeating
-//! a call changes nothing.
+//! The caller keeps the view in sync with the store by adding and removing nodes and tasks individually. The operations
+//! are idempotent and can be applied in any order.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use crate::demand::Demand;
 use crate::node::{NodeInfo, PlacedTask};
 use crate::ranking::Rankings;
 
-/// All nodes with what they hold. A copy shares what it does not change.
+/// All nodes and their assigned tasks. Clones share unmodified data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterView {
     pub(crate) nodes: BTreeMap<Arc<str>, Arc<NodeInfo>>,
-    /// Which of the nodes that take a task gets it.
+    /// Strategy for choosing among eligible nodes.
     pub strategy: PlacementStrategy,
-    /// The priority of each service that has one, if tasks may displace less important ones; `None` if they may not.
+    /// Priorities by service ID if preemption is enabled; `None` if it is disabled.
     pub priorities: Option<HashMap<String, i32>>,
     pub(crate) rankings: Rankings,
 }
 
 impl ClusterView {
-    /// Puts a node, or replaces what is known of it; its tasks stay.
+    /// Inserts or updates a node, preserving its tasks.
     pub fn put_node(&mut self, node: Node) {
         self.rankings.invalidate();
         let info = Arc::make_mut(self.nodes.entry(node.id.as_str().into()).or_default());
@@ -32,14 +32,14 @@ impl ClusterView {
         info.node = Arc::new(node);
     }
 
-    /// Forgets a node and what it held.
+    /// Removes a node and its tasks.
     pub fn remove_node(&mut self, node_id: &str) {
         self.rankings.invalidate();
         self.nodes.remove(node_id);
     }
 
-    /// Takes note of a task's present state: held while assigned and not ended, and remembered as a failure if it
-    /// failed. A task of an unknown node is ignored.
+    /// Records the current state of a task. An assigned, non-terminal task reserves resources, and a failed task is
+    /// added to the node's failure history. Tasks on unknown nodes are ignored.
     pub fn put_task(&mut self, task: &Task) {
         let Some(info) = self.info_mut(&task.node_id) else { return };
         info.release(&task.id);
@@ -56,7 +56,7 @@ impl ClusterView {
         }
     }
 
-    /// Takes note of what has become of a task. Most changes are of things that do not matter here.
+    /// Applies a task change. Most changes do not affect scheduling and are skipped.
     pub fn replace_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let (Some(old), Some(new)) = (old, new)
             && has_same_reservation(old, new)
@@ -67,14 +67,14 @@ impl ClusterView {
         new.into_iter().for_each(|task| self.put_task(task));
     }
 
-    /// Frees what a task held.
+    /// Releases the resources of a task.
     pub fn remove_task(&mut self, node_id: &str, task_id: &str) {
         if let Some(info) = self.info_mut(node_id) {
             info.release(task_id);
         }
     }
 
-    /// Forgets a task, its failure too: as if it had never been put.
+    /// Removes a task, including its entry in the failure history.
     pub fn purge_task(&mut self, task: &Task) {
         if let Some(info) = self.info_mut(&task.node_id) {
             info.release(&task.id);
@@ -87,7 +87,8 @@ impl ClusterView {
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
 
-    /// Changes what a node holds. Unlike with [`Self::info_mut`], rankings are corrected and not made anew.
+    /// Modifies the tasks of a node. Unlike [`Self::info_mut`], this updates the cached rankings incrementally instead
+    /// of invalidating them.
     pub(crate) fn update_node<R>(
         &mut self,
         node_id: &str,
@@ -98,19 +99,19 @@ impl ClusterView {
         Some(result)
     }
 
-    /// What exactly a task has of its node's countable resources.
+    /// Returns the generic resources assigned to a task.
     pub fn claims(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
         let placed = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
         placed.map_or(&[][..], |placed| &placed.claims)
     }
 
-    /// One node.
+    /// Returns a node by ID.
     pub fn node(&self, node_id: &str) -> Option<&NodeInfo> {
         self.nodes.get(node_id).map(|info| &**info)
     }
 }
 
-/// Whether the task has neither begun nor ended to hold anything, and holds what it held.
+/// Returns whether the change from `old` to `new` leaves the task's reservation unchanged.
 fn has_same_reservation(old: &Task, new: &Task) -> bool {
     let key = |task: &Task| (task.desired_state, task.spec_version);
     old.is_on_node()

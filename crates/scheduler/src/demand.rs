@@ -1,21 +1,21 @@
-//! What a task takes from its node: reservations and host-mode ports. Limits do not count.
+//! Node resources that a task consumes: reservations and host-mode ports. Resource limits are ignored.
 
 use swarm_api::{PortConfig, PublishMode, ResourceRequirements, Resources, Task, TaskSpec};
 
-/// Reservations and host-mode ports of one task of a service.
+/// Reservations and host-mode ports of one task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Demand {
     pub(crate) service_id: String,
     pub(crate) nano_cpus: i64,
     pub(crate) memory_bytes: i64,
-    /// Kind and count; named values are asked for by count.
+    /// Generic resources as kind and count. Named resources are also requested by count.
     pub(crate) generic: Vec<(String, i64)>,
-    /// Protocol and published port; ports that the node chooses are not here.
+    /// Protocol and published port of each host-mode port, excluding dynamically assigned ports.
     pub(crate) host_ports: Vec<(i32, u32)>,
 }
 
 impl Demand {
-    /// Of a task of `service_id` with this spec, publishing `ports`.
+    /// Computes the demand of a task of `service_id` from its spec and published ports.
     pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Demand {
         let reserved = spec.resources.as_ref().and_then(reservations);
         let host = |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
@@ -28,7 +28,7 @@ impl Demand {
         }
     }
 
-    /// The demand of a stored task.
+    /// Computes the demand of a stored task.
     pub fn from_task(task: &Task) -> Demand {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         match &task.spec {
@@ -42,7 +42,7 @@ fn reservations(requirements: &ResourceRequirements) -> Option<&Resources> {
     requirements.reservations.as_ref()
 }
 
-/// Count per kind, whether discrete or named.
+/// Returns the count of each generic resource kind, whether discrete or named.
 pub(crate) fn generic_counts(resources: &Resources) -> Vec<(String, i64)> {
     let count =
         |names: usize, discrete: i64| i64::try_from(names).unwrap_or(i64::MAX).max(discrete);

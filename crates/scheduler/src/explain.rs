@@ -1,4 +1,4 @@
-//! What each node would say to a task: why it would take the task or not. The filters and the order are those of placing.
+//! Explains why each node is or is not eligible for a task, using the same filters and ranking as scheduling.
 
 use swarm_api::feature_gate::Feature;
 use swarm_api::size::format_binary;
@@ -11,26 +11,26 @@ use crate::node::NodeInfo;
 use crate::resources::{ResourceKind, Shortage};
 use crate::search::Search;
 
-/// One node's answer.
+/// Evaluation of one node for a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFit {
-    /// The node.
+    /// The node ID.
     pub node_id: String,
-    /// Everything that keeps the task off it, in words; none if it would take the task.
+    /// Descriptions of all failed filters. Empty if the node is eligible.
     pub failed_filters: Vec<String>,
-    /// 1 for the node that the next task goes to, and so on; 0 if it takes none.
+    /// Position in the ranking, starting at 1 for the best node; 0 if the node is not eligible.
     pub rank: usize,
-    /// Tasks of the service that are meant to go on running there.
+    /// Number of active tasks of the service on the node.
     pub service_tasks: usize,
-    /// All such tasks.
+    /// Total number of active tasks on the node.
     pub total_tasks: usize,
-    /// Recent failures of the spec there, if they are so many that the node is avoided.
+    /// Number of recent failures of the spec on the node, or 0 if it is below the penalty threshold.
     pub recent_failures: usize,
-    /// Whether it has the volumes that the task writes to. Left to the caller, who knows of earlier tasks.
+    /// Whether the node has the volumes that the task writes to. Set by the caller, which has the task history.
     pub has_volumes: bool,
 }
 
-/// What all nodes say to one more task of the group, the best first. The group's own tasks are not looked at.
+/// Evaluates every node for one additional task of `group`, best node first. The group's task list is ignored.
 pub fn explain(cluster: &ClusterView, group: &Group<'_>, now_ns: i64) -> Vec<NodeFit> {
     let search = Search::new(cluster, group, now_ns);
     let requirements = &search.needs;
@@ -59,13 +59,15 @@ pub fn explain(cluster: &ClusterView, group: &Group<'_>, now_ns: i64) -> Vec<Nod
 }
 
 impl Requirements {
-    /// Why the node does not pass this filter.
+    /// Describes why the node fails `filter`.
     fn describe_failure(&self, filter: Filter, info: &NodeInfo) -> Vec<String> {
         match filter {
             Filter::Ready => vec![describe_unavailable(&info.node)],
             Filter::Disk => {
-                let message =
-                    info.node.full_disk().map(|disk| format!("no room: {}", disk.available));
+                let message = info
+                    .node
+                    .full_disk()
+                    .map(|disk| format!("not enough disk space: {}", disk.available));
                 message.into_iter().collect()
             }
             Filter::Resources => {
@@ -75,7 +77,7 @@ impl Requirements {
                 let missing =
                     self.drivers.iter().filter(|driver| is_driver_missing(&info.node, driver));
                 let describe = |(kind, name): &(&str, String)| {
-                    format!("it has no {} driver {name}", kind.to_lowercase())
+                    format!("missing {} driver {name}", kind.to_lowercase())
                 };
                 missing.map(describe).collect()
             }
@@ -83,7 +85,7 @@ impl Requirements {
                 let unsupported =
                     self.features.iter().filter(|feature| !info.node.supports(feature));
                 let describe = |feature: &&Feature| {
-                    format!("its swarmd is too old for {}: upgrade it", feature.name)
+                    format!("swarmd is too old for {}: upgrade the node", feature.name)
                 };
                 unsupported.map(describe).collect()
             }
@@ -92,22 +94,24 @@ impl Requirements {
             Filter::HostPort => {
                 let in_use = self.demand.host_ports.iter().filter(|port| info.is_port_in_use(port));
                 in_use
-                    .map(|port| format!("port {} of the host is taken", port_name(port)))
+                    .map(|port| format!("host port {} is already in use", port_name(port)))
                     .collect()
             }
-            Filter::MaxReplicas => vec![format!(
-                "it has as many tasks of the service as one node may have ({})",
-                self.max_replicas
-            )],
+            Filter::MaxReplicas => {
+                vec![format!("max replicas per node limit reached ({})", self.max_replicas)]
+            }
             Filter::SingleWriter => {
-                vec!["a task of the service writes to its volume there, and only one may".into()]
+                vec![
+                    "the single-writer volume is already in use by another task of the service"
+                        .into(),
+                ]
             }
         }
     }
 
     fn unmet_constraints(&self, node: &Node) -> Vec<String> {
         let Some(constraints) = &self.constraints else {
-            return vec!["a constraint of the service cannot be read".into()];
+            return vec!["the service has an invalid constraint".into()];
         };
         let unmet = constraints.iter().filter(|c| !c.matches(node));
         unmet.map(|constraint| format!("constraint {constraint} is not satisfied")).collect()
@@ -118,16 +122,16 @@ impl Requirements {
         let actual = platform
             .map_or_else(|| "unknown".to_owned(), |p| platform_name(&normalize_platform(p)));
         let supported: Vec<String> = self.platforms.iter().map(platform_name).collect();
-        format!("the image is for {}, the node is {actual}", supported.join(", "))
+        format!("the image requires {}, but the node is {actual}", supported.join(", "))
     }
 }
 
 fn describe_unavailable(node: &Node) -> String {
     let reason = match node.availability() {
-        NodeAvailability::Drain => "it is drained",
-        NodeAvailability::Pause => "it is paused",
-        NodeAvailability::Active if node.is_down() => "it is down",
-        NodeAvailability::Active => "it has not said that it is ready",
+        NodeAvailability::Drain => "node is drained",
+        NodeAvailability::Pause => "node is paused",
+        NodeAvailability::Active if node.is_down() => "node is down",
+        NodeAvailability::Active => "node is not ready",
     };
     reason.to_owned()
 }
@@ -135,13 +139,13 @@ fn describe_unavailable(node: &Node) -> String {
 fn describe_shortage(shortage: Shortage<'_>) -> String {
     let Shortage { kind, requested, free, total } = shortage;
     let all = [requested, free.max(0), total];
-    #[expect(clippy::cast_precision_loss, reason = "shown to people, not compared")]
+    #[expect(clippy::cast_precision_loss, reason = "used only for display")]
     let ([requested, free, total], unit) = match kind {
         ResourceKind::Cpus => (all.map(|n| (n as f64 / 1e9).to_string()), "CPUs"),
         ResourceKind::Memory => (all.map(|n| format_binary(n.unsigned_abs())), "memory"),
         ResourceKind::Generic(kind) => (all.map(|n| n.to_string()), kind),
     };
-    format!("{requested} {unit} wanted, {free} of {total} free")
+    format!("{requested} {unit} requested, {free} of {total} available")
 }
 
 fn platform_name((os, arch): &(String, String)) -> String {

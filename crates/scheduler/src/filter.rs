@@ -1,5 +1,5 @@
-//! The filters that a node must pass to get a task, and what they say about nodes that do not. They look at one node at a time
-//! and change nothing.
+//! Filters that determine whether a node is eligible for a task, and their failure messages. Each filter inspects a
+//! single node and has no side effects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,7 @@ use swarm_api::{Node, Platform, Plugin, TaskSpec, mount};
 use crate::demand::Demand;
 use crate::node::NodeInfo;
 
-/// One thing that a node must have. The order is that in which nodes are checked; of several that a node does not pass, the first
-/// one is counted.
+/// A node filter. Filters are evaluated in declaration order, and summaries count only the first failure per node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
@@ -27,25 +26,25 @@ pub(crate) enum Filter {
     SingleWriter,
 }
 
-/// Drivers that every node ever had, by the kind that nodes list them under.
+/// Drivers that all nodes have always supported, by plugin kind.
 const BUILTIN_DRIVERS: [(&str, &[&str]); 3] = [
     ("Volume", &["", "local"]),
     ("Log", &["", "json-file", "local", "none"]),
     ("Network", &["overlay"]),
 ];
 
-/// The requirements that the tasks of one group have of a node.
+/// Node requirements shared by the tasks of a group.
 pub(crate) struct Requirements {
     pub(crate) demand: Arc<Demand>,
-    /// `None` if one of them cannot be read, so that no node meets it. The control API refuses such specs.
+    /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control API rejects such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
     pub(crate) platforms: Vec<(String, String)>,
-    /// Kind and name of drivers that not every node has.
+    /// Kind and name of the required drivers that are not built in.
     pub(crate) drivers: Vec<(&'static str, String)>,
-    /// What their spec has that nodes of older releases would ignore.
+    /// Features used by the spec that older nodes would ignore.
     pub(crate) features: Vec<&'static Feature>,
     pub(crate) max_replicas: u64,
-    /// Whether they write to a volume that may have one writer at a time. Each node has a volume of its own.
+    /// Whether the tasks write to a single-writer volume. Volumes are node-local, so the limit applies per node.
     pub(crate) is_exclusive_writer: bool,
 }
 
@@ -69,12 +68,12 @@ impl Requirements {
         }
     }
 
-    /// The first filter that the node does not pass.
+    /// Returns the first filter that the node fails.
     pub(crate) fn first_failed(&self, info: &NodeInfo) -> Option<Filter> {
         Filter::ALL.into_iter().find(|filter| self.fails(*filter, info))
     }
 
-    /// Whether the node does not pass this filter.
+    /// Returns whether the node fails `filter`.
     pub(crate) fn fails(&self, filter: Filter, info: &NodeInfo) -> bool {
         match filter {
             Filter::Ready => !info.is_available(),
@@ -128,7 +127,8 @@ fn drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {
     external.map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 
-/// Whether the node says what it has of this kind, and not this. Docker's names may end in `:latest`.
+/// Returns whether the node lists plugins of this kind but not the specified driver. A `:latest` suffix on plugin names
+/// is ignored.
 pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, String)) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let mut listed = engine.into_iter().flat_map(|e| &e.plugins).filter(|p| p.kind == *kind);
@@ -136,7 +136,7 @@ pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, Strin
     listed.clone().next().is_some() && !listed.any(is_match)
 }
 
-/// `no suitable node (…)`, with the filters that nodes did not pass.
+/// Formats the `no suitable node (…)` message from the failed filters.
 pub(crate) fn explanation(failed: impl Iterator<Item = Filter>) -> String {
     match summary(failed) {
         details if details.is_empty() => "no suitable node".to_owned(),
@@ -144,14 +144,14 @@ pub(crate) fn explanation(failed: impl Iterator<Item = Filter>) -> String {
     }
 }
 
-/// What the filters say about the nodes that did not pass them, most nodes first.
+/// Summarizes the failed filters, most frequent first.
 pub(crate) fn summary(failed: impl Iterator<Item = Filter>) -> String {
     let mut counts: BTreeMap<Filter, usize> = BTreeMap::new();
     for filter in failed {
         *counts.entry(filter).or_default() += 1;
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
-    // The sort is stable: equal counts stay in the order of the checks.
+    // The sort is stable, so ties remain in filter order.
     counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let parts: Vec<String> =
         counts.into_iter().map(|(filter, count)| filter.describe(count)).collect();
@@ -159,8 +159,8 @@ pub(crate) fn summary(failed: impl Iterator<Item = Filter>) -> String {
 }
 
 impl Filter {
-    /// The filters that depend on the node alone. What they need of a task's spec must be in `ranking::Profile`: services with
-    /// equal profiles share the nodes that pass.
+    /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking::Profile`, because
+    /// services with equal profiles share the set of eligible nodes.
     pub(crate) const BY_NODE: [Filter; 6] = [
         Filter::Ready,
         Filter::Disk,
@@ -170,11 +170,11 @@ impl Filter {
         Filter::Platform,
     ];
 
-    /// Those that a node may pass once some of its tasks are gone.
+    /// Filters that depend on the node's tasks, and can pass after tasks are removed.
     pub(crate) const BY_TASKS: [Filter; 4] =
         [Filter::Resources, Filter::HostPort, Filter::MaxReplicas, Filter::SingleWriter];
 
-    /// All filters in the order of the checks.
+    /// All filters in evaluation order.
     pub(crate) const ALL: [Filter; 10] = [
         Filter::Ready,
         Filter::Disk,
@@ -192,7 +192,7 @@ impl Filter {
         let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
         match self {
             Filter::Ready => format!("{nodes} not available for new tasks"),
-            Filter::Disk => format!("no room on the disk of {nodes}"),
+            Filter::Disk => format!("not enough disk space on {nodes}"),
             Filter::Resources => format!("insufficient resources on {nodes}"),
             Filter::Plugin => format!("missing plugin on {nodes}"),
             Filter::FeatureLevel => format!("swarmd too old on {nodes}"),
@@ -200,12 +200,12 @@ impl Filter {
             Filter::Platform => format!("unsupported platform on {nodes}"),
             Filter::HostPort => format!("host-mode port already in use on {nodes}"),
             Filter::MaxReplicas => format!("max replicas per node limit exceed on {nodes}"),
-            Filter::SingleWriter => format!("volume already has its one writer on {nodes}"),
+            Filter::SingleWriter => format!("single-writer volume already in use on {nodes}"),
         }
     }
 }
 
-/// Operating system and architecture under their usual names.
+/// Returns the normalized operating system and architecture.
 pub(crate) fn normalize_platform(platform: &Platform) -> (String, String) {
     let arch = match platform.architecture.to_lowercase().as_str() {
         "x86_64" | "x86-64" => "amd64".to_owned(),

@@ -1,4 +1,4 @@
-//! Small clusters for the tests of this crate.
+//! Test fixtures for building small clusters.
 
 use std::collections::BTreeMap;
 
@@ -79,9 +79,9 @@ pub(crate) fn schedule_tasks(
         Outcome::Node(id) => id,
         Outcome::Unschedulable(reason) => reason,
         Outcome::StopFirst { node_id, .. } => {
-            panic!("it has no predecessor, and is to run on {node_id} after it")
+            panic!("unexpected stop-first outcome on {node_id} for a task without a predecessor")
         }
-        Outcome::Preempt(preemption) => panic!("it displaces {preemption:?}"),
+        Outcome::Preempt(preemption) => panic!("unexpected preemption: {preemption:?}"),
     };
     schedule(cluster, &[group], 10 * SECOND).into_iter().map(describe).collect()
 }

@@ -1,78 +1,78 @@
-//! What is asked of the scheduler, and what it answers.
+//! Input and output types of the scheduler.
 
 use swarm_api::{PortConfig, TaskSpec};
 
-/// Tasks of one service with one spec.
+/// Tasks of one service that share a spec.
 #[derive(Clone, Debug)]
 pub struct Group<'a> {
-    /// Service of the tasks.
+    /// The service ID.
     pub service_id: &'a str,
-    /// Their spec's version; failures are counted per version.
+    /// Spec version. Failures are tracked per version.
     pub spec_version: u64,
-    /// Their spec.
+    /// The task spec.
     pub spec: &'a TaskSpec,
-    /// Ports of the service as allocated; the host-mode ones count.
+    /// Allocated ports of the service. Only host-mode ports affect scheduling.
     pub ports: &'a [PortConfig],
-    /// Drivers of the networks that they are attached to.
+    /// Drivers of the networks that the tasks attach to.
     pub network_drivers: Vec<&'a str>,
-    /// The tasks, in the order in which they are served.
+    /// The tasks, in scheduling order.
     pub tasks: Vec<Candidate<'a>>,
 }
 
-/// One task that wants a node.
+/// A task to be scheduled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Candidate<'a> {
-    /// Its id.
+    /// The task ID.
     pub task_id: &'a str,
-    /// The only node it may go to, if that is settled.
+    /// The preassigned node, if any.
     pub node_id: Option<&'a str>,
-    /// The task that runs in its slot until it takes over.
+    /// The task that this task replaces, which keeps running in the slot until then.
     pub predecessor: Option<Predecessor<'a>>,
 }
 
-/// The decision for one task.
+/// Scheduling decision for one task.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
-    /// The task.
+    /// The task ID.
     pub task_id: String,
-    /// Its node, or why there is none.
+    /// The assigned node, or the reason that no node is suitable.
     pub outcome: Outcome,
 }
 
-/// Where a task goes.
+/// Result of scheduling a task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// To this node, which already holds it in the cluster view.
+    /// The task is assigned to this node. Its resources are already reserved in the cluster view.
     Node(String),
-    /// To this node, which already holds it in the cluster view, but not beside its predecessor: that has to stop first.
+    /// The task is assigned and its resources are reserved, but its predecessor must stop before it starts.
     StopFirst {
-        /// The node.
+        /// The assigned node.
         node_id: String,
-        /// In words, why not beside it; empty if that was not asked for.
+        /// Reason that the tasks cannot overlap. Empty if overlap was not requested.
         reason: String,
     },
-    /// To no node now, because of this.
+    /// No node is currently suitable, for the specified reason.
     Unschedulable(String),
-    /// To a node where other tasks have to stop first.
+    /// The task can run on a node after other tasks there have stopped.
     Preempt(Preemption),
 }
 
-/// A task that runs until another one takes over.
+/// A running task that is being replaced.
 #[derive(Clone, Copy, Debug)]
 pub struct Predecessor<'a> {
-    /// Its id.
+    /// The task ID.
     pub task_id: &'a str,
-    /// Where it runs.
+    /// The node on which the task runs.
     pub node_id: &'a str,
-    /// The new task is to run beside it for a while, if there is room for both.
+    /// Whether the replacement should start before this task stops, if both fit.
     pub may_overlap: bool,
 }
 
-/// A node that a task gets once others have stopped there.
+/// An assignment that requires other tasks on the node to stop first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preemption {
-    /// The node.
+    /// The selected node.
     pub node_id: String,
-    /// Tasks that are to stop for it; none if those that are stopping already are enough.
+    /// Tasks to preempt. Empty if the tasks that are already stopping free enough resources.
     pub displaced: Vec<String>,
 }

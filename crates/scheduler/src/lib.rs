@@ -1,11 +1,11 @@
-//! Pure placement: which node each task goes to, or in words why no node takes it.
+//! Task scheduling: assigns each task to a node, or reports why no node is suitable.
 //!
-//! It has no clock and does no I/O: the same cluster and the same groups give the same decisions. It chooses neither addresses
-//! nor ports, and it changes no object. The caller keeps a [`ClusterView`] in step with its nodes and tasks, and calls
+//! The scheduler is deterministic. It does not read the clock, perform I/O, allocate addresses or ports, or modify
+//! objects. The caller keeps a [`ClusterView`] in sync with the nodes and tasks, and calls:
 //!
-//! - `place` for tasks that want a node: `filter` says which nodes take them, `ranking` and `spread` which of these is best;
-//! - `explain` to learn what each node would say to a task;
-//! - `rebalance` for moves that make nodes more equal.
+//! - `schedule` to assign pending tasks. `filter` selects the eligible nodes, and `ranking` and `spread` order them.
+//! - `explain` to evaluate a task against every node.
+//! - `rebalance` to compute moves that even out the load.
 #![forbid(unsafe_code)]
 
 mod assign;

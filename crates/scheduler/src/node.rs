@@ -1,4 +1,4 @@
-//! One node as the scheduler sees it: what is free, what runs there, what failed there lately.
+//! Per-node scheduler state: available resources, assigned tasks and recent failures.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -10,15 +10,15 @@ use swarm_api::{GenericResource, Node, Task};
 use crate::demand::Demand;
 use crate::resources::NodeResources;
 
-/// Failures older than this say nothing about a node any more.
+/// Time window in which task failures affect a node's rank, in nanoseconds.
 const FAILURE_WINDOW_NS: i64 = 5 * 60 * 1_000_000_000;
-/// Failures of one spec on one node from which the node is avoided.
+/// Number of recent failures of a spec at which a node is penalized.
 const FAILURE_THRESHOLD: usize = 5;
-/// Failure times kept per node and spec; more would change no decision.
+/// Maximum number of failures recorded per node and spec. Additional entries would not affect any decision.
 const MAX_RECORDED_FAILURES: usize = 64;
 
-/// One node with its tasks. Copies share what they do not change: each pass works on a copy, and changes a few tasks on many
-/// nodes.
+/// A node and its tasks. Clones share unmodified data, because each scheduling pass clones the view and modifies a few
+/// tasks on many nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
@@ -26,29 +26,29 @@ pub struct NodeInfo {
     active_by_service: imbl::HashMap<Arc<str>, usize>,
     active: usize,
     pub(crate) resources: NodeResources,
-    /// By protocol and number, how many tasks have the port: two, while one waits for the other to stop.
+    /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
     host_ports: imbl::HashMap<(i32, u32), usize>,
-    /// By service and version of its spec, when which task failed.
+    /// Failure times by task ID, keyed by service ID and spec version.
     failures: HashMap<(String, u64), BTreeMap<String, i64>>,
 }
 
-/// The resources and ports that a task has on its node.
+/// Resources and ports reserved by a task on its node.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PlacedTask {
     pub(crate) demand: Arc<Demand>,
-    /// Which countable resources are its own.
+    /// Generic resources assigned to the task.
     pub(crate) claims: Vec<GenericResource>,
-    /// Whether it is meant to go on running. Only such tasks count when others are spread.
+    /// Whether the task should keep running. Only active tasks are counted for spreading.
     pub(crate) active: bool,
 }
 
 impl NodeInfo {
-    /// Tasks of the service that are meant to go on running here.
+    /// Returns the number of active tasks of a service on this node.
     pub fn active_for_service(&self, service_id: &str) -> usize {
         self.active_by_service.get(service_id).copied().unwrap_or(0)
     }
 
-    /// All tasks that are meant to go on running here.
+    /// Returns the total number of active tasks on this node.
     pub fn active(&self) -> usize {
         self.active
     }
@@ -69,7 +69,7 @@ impl NodeInfo {
         self.host_ports.contains_key(port)
     }
 
-    /// Recent failures of this spec here, if there are enough of them to avoid the node; otherwise 0.
+    /// Returns the number of recent failures of a spec on this node, or 0 if it is below [`FAILURE_THRESHOLD`].
     pub(crate) fn recent_failures(
         &self,
         service_id: &str,
@@ -85,7 +85,7 @@ impl NodeInfo {
         if count >= FAILURE_THRESHOLD { count } else { 0 }
     }
 
-    /// Takes what a newly placed task needs.
+    /// Reserves the resources of a newly assigned task.
     pub(crate) fn reserve(&mut self, task_id: &str, demand: &Arc<Demand>) {
         self.release(task_id);
         let claims = self.resources.claim(demand);
@@ -139,7 +139,7 @@ impl NodeInfo {
     }
 }
 
-/// Adds one to a counter or takes one away; a counter at zero is forgotten.
+/// Increments or decrements a counter, removing it when it reaches zero.
 fn adjust_count<K: Eq + Hash + Clone>(counts: &mut imbl::HashMap<K, usize>, key: K, sign: i64) {
     let count = counts.get(&key).copied().unwrap_or(0).saturating_add_signed(sign as isize);
     if count == 0 {

@@ -1,5 +1,5 @@
-//! Preemption: which tasks of lower priority stop so that one more task of a group can run. Tasks that are stopping anyway count
-//! as gone, so that no other stops in vain.
+//! Preemption of lower-priority tasks. Resources of tasks that are already stopping are treated as free, so no task is
+//! preempted unnecessarily.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::group::{Candidate, Preemption};
 use crate::node::{NodeInfo, PlacedTask};
 use crate::search::Search;
 
-/// What it costs to take a node: the highest priority among the tasks that stop, and their number. The smallest is best.
+/// Cost of preempting on a node: the highest priority among the victims, then their number. Lower is better.
 type Cost = (Option<i32>, usize);
 
-/// Finds the node where it costs least, and reserves what the task needs there, so that no other task gets it.
+/// Selects the node with the lowest preemption cost and reserves the task's resources on it.
 pub(crate) fn preempt(
     cluster: &mut ClusterView,
     search: &Search<'_>,
@@ -49,7 +49,7 @@ pub(crate) fn preempt(
     Some(Preemption { node_id, displaced })
 }
 
-/// The tasks that must go for one more to fit, and what that costs. The node is as before afterwards.
+/// Returns the cost and the tasks that must be preempted for one more task to fit. Restores `info` before returning.
 fn cost(
     info: &mut NodeInfo,
     search: &Search<'_>,
@@ -76,7 +76,7 @@ fn cost(
     let is_feasible = fits(info);
     let mut displaced = Vec::new();
     let mut highest = None;
-    // Those that did not help stay; the most important is asked first.
+    // Restore victims that need not stop, highest priority first.
     for (priority, id, placed) in victims.into_iter().rev() {
         info.insert_task(&id, placed);
         if is_feasible && !fits(info) {

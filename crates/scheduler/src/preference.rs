@@ -1,9 +1,9 @@
-//! Spread preferences: which branch a node is in.
+//! Maps nodes to branches of the spread preference tree.
 
 use swarm_api::{Node, PlacementPreference};
 
-/// The node's value at each level of the tree; an absent label is the empty one. Preferences on anything but labels are
-/// ignored.
+/// Returns the node's label value at each level of the tree. A missing label is treated as empty, and preferences on
+/// other attributes are ignored.
 pub(crate) fn label_path<'n>(node: &'n Node, preferences: &[PlacementPreference]) -> Vec<&'n str> {
     preferences.iter().filter_map(|p| label_value(node, &p.spread)).collect()
 }

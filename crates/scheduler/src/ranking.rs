@@ -1,8 +1,8 @@
-//! Nodes in the order in which they get a task of a service that has none yet, per branch of the spread preferences. What
-//! single services have to do with nodes is not in here: `search` adds it for the few nodes that come first.
+//! Cached node rankings for each branch of the spread preferences. A ranking ignores per-service state; `search` adds
+//! that lazily for the top-ranked nodes.
 //!
-//! Groups that ask the same of a node share a ranking, so a node is checked once and not again for every service. The
-//! cluster view keeps rankings, and forgets them with every change that placing did not make.
+//! Groups with the same node requirements share a ranking, so each node is filtered once instead of once per service.
+//! The cluster view invalidates the cache on any change other than a scheduler assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::filter::{Filter, Requirements};
 use crate::node::NodeInfo;
 use crate::preference::label_path;
 
-/// Rankings kept at once; clusters whose services all ask for something else make new ones all the time.
+/// Maximum number of cached rankings. Clusters with many distinct requirements continually create new rankings.
 const MAX_CACHED_RANKINGS: usize = 32;
 
-/// How good a node is for a service that has nothing there; the smallest is best.
+/// Rank of a node for a service with no tasks on it. Lower is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BaseRank {
-    /// The smaller, the fuller; 0 for all where tasks are spread.
+    /// Negated utilization under the binpack strategy, so fuller nodes sort first; otherwise 0.
     pub(crate) binpack_score: i64,
     pub(crate) total: usize,
     pub(crate) index: usize,
@@ -33,8 +33,8 @@ impl BaseRank {
     }
 }
 
-/// What a group asks of nodes themselves, whatever runs there. Groups with equal profiles share one ranking, so all that the
-/// filters `Filter::BY_NODE` look at has to be here.
+/// Requirements of a group that do not depend on a node's tasks. Groups with equal profiles share a ranking, so the
+/// profile must include every input of the `Filter::BY_NODE` filters.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) constraints: Vec<String>,
@@ -42,26 +42,26 @@ pub(crate) struct Profile {
     pub(crate) drivers: Vec<(&'static str, String)>,
     pub(crate) features: Vec<&'static Feature>,
     pub(crate) preferences: Vec<PlacementPreference>,
-    /// The fullest node is best.
+    /// Whether to prefer the most utilized node.
     pub(crate) binpack: bool,
 }
 
-/// The nodes with one path of label values.
+/// The nodes that share a path of label values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leaf {
     pub(crate) path: Vec<String>,
-    /// The nodes that take tasks, the best first.
+    /// Eligible nodes, best first.
     pub(crate) order: BTreeSet<BaseRank>,
 }
 
-/// All nodes for one profile.
+/// Ranking of all nodes for one profile.
 #[derive(Clone, Debug)]
 pub(crate) struct Ranking {
     pub(crate) leaves: Vec<Leaf>,
-    /// By a node's index its leaf, and where it stands there if it takes such tasks at all.
+    /// Leaf index and rank of each node, by node index. The rank is `None` for ineligible nodes.
     positions: Vec<(usize, Option<BaseRank>)>,
     binpack: bool,
-    /// How many of the changes it has seen.
+    /// Number of entries in [`Rankings::changed`] that have been applied.
     applied: usize,
 }
 
@@ -93,12 +93,12 @@ impl Ranking {
         ranking
     }
 
-    /// The leaf that a node is in.
+    /// Returns the index of the leaf that contains a node.
     pub(crate) fn leaf_of(&self, index: usize) -> usize {
         self.positions[index].0
     }
 
-    /// Puts a node where it belongs now.
+    /// Updates the rank of a node.
     fn update(&mut self, info: &NodeInfo, index: usize) {
         let (leaf, Some(base)) = &mut self.positions[index] else { return };
         let current = BaseRank::new(info, index, self.binpack);
@@ -111,16 +111,16 @@ impl Ranking {
     }
 }
 
-/// The rankings that were made of a cluster, and the nodes that have changed since.
+/// Cache of rankings, with a log of the nodes modified since they were built.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rankings {
-    /// Ids of the nodes by index.
+    /// Node IDs by index.
     pub(crate) ids: Vec<Arc<str>>,
     cached: Vec<(Profile, Ranking)>,
     changed: Vec<usize>,
 }
 
-/// Rankings follow from the cluster: two equal clusters may have made different ones.
+/// Always equal: the cache is derived state and must not affect comparisons of cluster views.
 impl PartialEq for Rankings {
     fn eq(&self, _: &Rankings) -> bool {
         true
@@ -128,25 +128,26 @@ impl PartialEq for Rankings {
 }
 
 impl Rankings {
-    /// Something has changed that was not noted.
+    /// Invalidates all rankings after an untracked change.
     pub(crate) fn invalidate(&mut self) {
         if !self.ids.is_empty() {
             *self = Rankings::default();
         }
     }
 
-    /// A node has got a task.
+    /// Records that a task was assigned to the node at `index`.
     pub(crate) fn mark_changed(&mut self, index: usize) {
         self.changed.push(index);
     }
 
-    /// Notes that the tasks of the node have changed.
+    /// Records that the tasks of a node have changed.
     pub(crate) fn mark_changed_by_id(&mut self, node_id: &str) {
-        // Where there is none, there is no ranking yet.
+        // The ID is missing only if no ranking has been built yet.
         self.changed.extend(self.ids.binary_search_by(|id| (**id).cmp(node_id)));
     }
 
-    /// Takes out the ranking of this profile, brought up to date. The caller gives it back.
+    /// Removes the ranking for `profile` from the cache and updates it, or builds a new ranking. The caller returns it
+    /// with [`Self::put_back`].
     pub(crate) fn take(
         &mut self,
         nodes: &BTreeMap<Arc<str>, Arc<NodeInfo>>,
@@ -171,7 +172,7 @@ impl Rankings {
         ranking
     }
 
-    /// Keeps it for the next group that asks the same. The one that was not asked for the longest time goes.
+    /// Returns a ranking to the cache, evicting the least recently used entry if the cache is full.
     pub(crate) fn put_back(&mut self, profile: Profile, ranking: Ranking) {
         if self.cached.len() == MAX_CACHED_RANKINGS {
             self.cached.remove(0);

@@ -1,5 +1,5 @@
-//! Moves that make nodes more equal, after some have joined or come back. Each one makes the whole more even by the same
-//! order that `place` goes by, so no task is moved back later, and moving stops by itself.
+//! Rebalancing of tasks after nodes join or recover. Every move improves the balance under the ordering that `schedule`
+//! uses, so tasks are never moved back and rebalancing terminates.
 
 use std::collections::BTreeMap;
 
@@ -8,42 +8,42 @@ use crate::group::Group;
 use crate::preference::label_path;
 use crate::search::Search;
 
-/// A task that is better off elsewhere.
+/// A proposed move of a task to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The task.
+    /// The task ID.
     pub task_id: String,
-    /// Where it is.
+    /// The current node.
     pub from: String,
-    /// Where it would be placed now.
+    /// The node that the scheduler would select now.
     pub to: String,
-    /// The imbalance that the move lessens.
+    /// The imbalance that the move reduces.
     pub fixes: Imbalance,
-    /// How many tasks there are on either side now.
+    /// Task counts at the source and destination before the move.
     pub counts: (usize, usize),
 }
 
-/// What a move makes more even, the most important first.
+/// Kind of imbalance, in order of decreasing priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Imbalance {
-    /// The service over the branches of its spread preferences.
+    /// The service's tasks are uneven across spread branches.
     Branches,
-    /// The service over nodes.
+    /// The service's tasks are uneven across nodes.
     Service,
-    /// All tasks over nodes.
+    /// The total task counts are uneven across nodes.
     Nodes,
 }
 
-/// How far [`rebalance`] goes.
+/// Limits for [`rebalance`].
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Most moves at a time.
+    /// Maximum number of moves per call.
     pub moves: usize,
-    /// Nodes whose numbers of tasks differ by less than this are equal enough; at least 2.
+    /// Minimum difference in total task count at which two nodes are unbalanced. Values below 2 are treated as 2.
     pub slack: usize,
 }
 
-/// The best moves of the groups' tasks, which name their present nodes. Each task moves once.
+/// Returns the best moves for the tasks in `groups`. Each candidate must specify its current node, and is moved at most once.
 pub fn rebalance(
     cluster: &mut ClusterView,
     groups: &[Group<'_>],
@@ -58,12 +58,12 @@ pub fn rebalance(
         let proposals: Vec<_> =
             pending.iter().filter_map(|group| Some((*group, find(group)?))).collect();
         let gain = |task_move: &Move| task_move.counts.0 - task_move.counts.1;
-        // The first of equals, so that the answer is always the same.
+        // Pick the first of equal moves for determinism.
         let first = proposals.iter().min_by_key(|(_, m)| (m.fixes, std::cmp::Reverse(gain(m))));
         let Some((group, task_move)) = first else { break };
         apply_move(cluster, group, task_move, now_ns);
         moves.push(task_move.clone());
-        // Moves of others never help those that are even in themselves, save where all tasks count.
+        // Drop groups without a move. Moving other groups' tasks can affect them only through total task counts.
         pending = proposals.into_iter().map(|(group, _)| group).collect();
     }
     moves
@@ -77,7 +77,7 @@ fn apply_move(cluster: &mut ClusterView, group: &Group<'_>, task_move: &Move, no
     }
 }
 
-/// The most useful move of a task of the group, if any is.
+/// Returns the best move for a task of the group, if any.
 fn best_move(
     cluster: &mut ClusterView,
     group: &Group<'_>,
@@ -86,7 +86,7 @@ fn best_move(
     moved: &[Move],
 ) -> Option<Move> {
     let search = Search::new(cluster, group, now_ns);
-    // The fullest nodes are meant to be full.
+    // Binpacking concentrates tasks on purpose.
     if search.binpack() {
         return None;
     }
@@ -111,8 +111,8 @@ fn best_move(
     Some(Move { task_id: task.to_owned(), from: from.to_owned(), to, fixes, counts })
 }
 
-/// What nodes carry, in the order that counts: tasks of the service in each branch that leads to the node, then on the node,
-/// then all tasks there.
+/// Load of each node in comparison order: the service's task count in each enclosing branch, the service's task count on
+/// the node, and the node's total task count.
 struct Loads {
     nodes: BTreeMap<String, (Vec<String>, Vec<usize>)>,
 }
@@ -149,13 +149,13 @@ impl Loads {
         self.nodes.get(id).map(|(_, counts)| counts.as_slice())
     }
 
-    /// What is more even after one task has gone from one node to the other; `None` if nothing is, or something more
-    /// important is less even.
+    /// Returns the imbalance that moving one task would reduce. Returns `None` if the move has no benefit or worsens a
+    /// higher-priority imbalance.
     fn gain(&self, from: &str, to: &str, slack: usize) -> Option<(Imbalance, (usize, usize))> {
         let ((path, source), (other, target)) = (self.nodes.get(from)?, self.nodes.get(to)?);
         for (level, (source, target)) in source.iter().zip(target).enumerate() {
             let (fixes, threshold) = match level {
-                // One branch: what is in it stays in it.
+                // A move within a branch does not change the branch's count.
                 _ if level < path.len() && path[..=level] == other[..=level] => continue,
                 _ if level < path.len() => (Imbalance::Branches, 2),
                 _ if level == path.len() => (Imbalance::Service, 2),
@@ -163,7 +163,7 @@ impl Loads {
             };
             match source.checked_sub(*target) {
                 Some(excess) if excess >= threshold => return Some((fixes, (*source, *target))),
-                // The two only change places; what is less important decides.
+                // The move would only swap the counts, so the next level decides.
                 Some(1) if fixes != Imbalance::Nodes => {}
                 _ => return None,
             }

@@ -1,6 +1,6 @@
-//! Placement of tasks that take over from another one in their slot. Each is put beside its predecessor if that is asked for
-//! and there is room; otherwise where there is room once the predecessor has stopped. So a new task has its node, and can be
-//! prepared there, while the old one still runs.
+//! Scheduling of replacement tasks. A replacement runs alongside its predecessor if overlap is requested and both fit;
+//! otherwise it is assigned as if the predecessor had stopped. In both cases the node can prepare the new task while the
+//! old one is still running.
 
 use crate::assign::{assign_best, preempt_or};
 use crate::cluster::ClusterView;
@@ -8,7 +8,7 @@ use crate::filter::summary;
 use crate::group::{Candidate, Decision, Outcome, Predecessor};
 use crate::search::Search;
 
-/// Finds the node of one such task.
+/// Schedules one replacement task.
 pub(crate) fn replace(
     cluster: &mut ClusterView,
     search: &Search<'_>,
@@ -35,7 +35,7 @@ pub(crate) fn replace(
     })
 }
 
-/// The task's own node if it has one, or else the best, if it has room.
+/// Assigns the task to its preassigned node, or otherwise to the best node. Returns `None` if it does not fit.
 fn try_assign(
     cluster: &mut ClusterView,
     search: &Search<'_>,
@@ -48,12 +48,12 @@ fn try_assign(
     Some(node_id.to_owned())
 }
 
-/// What the filters say about the nodes that the task may go to.
+/// Summarizes the failed filters of the task's candidate nodes.
 fn reasons(cluster: &ClusterView, search: &Search<'_>, task: &Candidate<'_>) -> String {
     let is_allowed = |id: &str| task.node_id.is_none_or(|only| only == id);
     let nodes = cluster.nodes.iter().filter(|(id, _)| is_allowed(id));
     match summary(nodes.filter_map(|(_, info)| search.needs.first_failed(info))) {
-        text if text.is_empty() => "its node is gone".to_owned(),
+        text if text.is_empty() => "assigned node no longer exists".to_owned(),
         text => text,
     }
 }

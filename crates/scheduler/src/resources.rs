@@ -1,4 +1,4 @@
-//! What a node has for tasks to reserve, and how much of it is taken.
+//! Accounting of a node's total and reserved resources.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use swarm_api::{GenericResource, Resources, Task};
 
 use crate::demand::{Demand, generic_counts};
 
-/// Amounts by kind.
+/// Resource amounts by kind.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Amounts {
     nano_cpus: i64,
@@ -14,18 +14,19 @@ struct Amounts {
     generic: BTreeMap<String, i64>,
 }
 
-/// The resources of a node, and how much of them is reserved.
+/// Total and reserved resources of a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeResources {
     total: Amounts,
     reserved: Amounts,
-    /// Names of the pieces, for kinds that have names.
+    /// Instance names of each named resource kind.
     names: BTreeMap<String, Vec<String>>,
-    /// Kind and name of the pieces that tasks have, and how many have each: two, while one waits for the other to stop.
+    /// Number of tasks using each named resource, by kind and name. The count is 2 while a replacement waits for its
+    /// predecessor to stop.
     claimed: BTreeMap<(String, String), usize>,
 }
 
-/// The resource that a node has too little of.
+/// A resource of which a node has too little available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage<'a> {
     pub(crate) kind: ResourceKind<'a>,
@@ -34,26 +35,27 @@ pub(crate) struct Shortage<'a> {
     pub(crate) total: i64,
 }
 
-/// How much is reserved.
+/// A kind of reservable resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResourceKind<'a> {
-    /// In billionths of a CPU.
+    /// CPU, in nano-CPUs.
     Cpus,
-    /// Counted in bytes.
+    /// Memory, in bytes.
     Memory,
-    /// A countable resource of this name.
+    /// A generic resource of the specified kind.
     Generic(&'a str),
 }
 
 impl NodeResources {
-    /// The resources of a node without tasks.
+    /// Creates the accounting for a node with no reservations.
     pub fn new(resources: &Resources) -> NodeResources {
         let mut free = NodeResources::default();
         free.set_total(Some(resources));
         free
     }
 
-    /// Takes what a task asks for and has by name. False if it does not fit, or the node has those names no more.
+    /// Reserves the task's resources, including its assigned named resources. Returns `false` if the task does not fit
+    /// or a named resource no longer exists.
     pub fn try_reserve(&mut self, task: &Task) -> bool {
         let demand = Demand::from_task(task);
         let exists = |claim: &GenericResource| {
@@ -68,7 +70,7 @@ impl NodeResources {
         fits
     }
 
-    /// The node has these.
+    /// Sets the node's total resources.
     pub(crate) fn set_total(&mut self, resources: Option<&Resources>) {
         let mut generic = BTreeMap::new();
         for (kind, count) in resources.map(generic_counts).unwrap_or_default() {
@@ -80,7 +82,7 @@ impl NodeResources {
         self.names = named.map(|g| (g.kind.clone(), g.names.clone())).collect();
     }
 
-    /// What exactly a task gets of the countable kinds that it asks for: names where they have names.
+    /// Selects the generic resources for a task, choosing specific instances of named resources.
     pub(crate) fn claim(&self, demand: &Demand) -> Vec<GenericResource> {
         let requested = demand.generic.iter().filter(|(_, count)| *count > 0);
         let claim = |(kind, count): &(String, i64)| {
@@ -96,7 +98,7 @@ impl NodeResources {
         requested.map(claim).collect()
     }
 
-    /// The share of CPUs or memory that is taken, whichever is more, in thousandths.
+    /// Returns the reserved fraction of CPU or memory, whichever is higher, in thousandths.
     pub(crate) fn utilization(&self) -> i64 {
         let share = |reserved: i64, total: i64| {
             i128::from(reserved.max(0)) * 1000 / i128::from(total.max(1))
@@ -106,7 +108,7 @@ impl NodeResources {
         i64::try_from(cpus.max(memory)).unwrap_or(i64::MAX)
     }
 
-    /// Takes what a task asks for, and has by name (`sign` 1), or gives it back (-1).
+    /// Adds (`sign` = 1) or removes (`sign` = -1) a task's reservations and named resources.
     pub(crate) fn update_reserved(
         &mut self,
         demand: &Demand,
@@ -134,7 +136,7 @@ impl NodeResources {
         }
     }
 
-    /// What is too little for the task; nothing if it fits. What it does not ask for does not matter.
+    /// Returns the requested resources that are insufficient. Empty if the task fits.
     pub(crate) fn shortages<'a>(
         &'a self,
         demand: &'a Demand,

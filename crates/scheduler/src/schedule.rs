@@ -1,5 +1,4 @@
-//! Placement of groups of like tasks. Tasks that already have their node, as those of global services, are only checked against
-//! it.
+//! Scheduling of task groups. Preassigned tasks, such as global service tasks, are only validated against their node.
 
 use crate::assign::{Assigner, preempt_or};
 use crate::cluster::ClusterView;
@@ -8,8 +7,9 @@ use crate::group::{Candidate, Decision, Group, Outcome};
 use crate::replace::replace;
 use crate::search::Search;
 
-/// Decides on every task of `groups`, and takes what they need in `cluster`. Tasks whose node is settled and those with a
-/// predecessor come first, then groups in their order. `now_ns` tells which failures are recent enough to avoid a node.
+/// Schedules all tasks in `groups` and reserves their resources in `cluster`. Preassigned tasks and replacements are
+/// handled first, followed by the remaining tasks in group order. `now_ns` is the current time, used to identify recent
+/// failures.
 pub fn schedule(cluster: &mut ClusterView, groups: &[Group<'_>], now_ns: i64) -> Vec<Decision> {
     let searches: Vec<Search<'_>> =
         groups.iter().map(|group| Search::new(cluster, group, now_ns)).collect();
@@ -37,7 +37,9 @@ fn validate_preassigned(
 ) -> Decision {
     let requirements = &search.needs;
     let outcome = match cluster.info_mut(node_id) {
-        None => Outcome::Unschedulable("no suitable node (its node is gone)".to_owned()),
+        None => {
+            Outcome::Unschedulable("no suitable node (assigned node no longer exists)".to_owned())
+        }
         Some(info) => match requirements.first_failed(info) {
             Some(filter) => {
                 preempt_or(cluster, search, task, || explanation(std::iter::once(filter)))

@@ -1,5 +1,5 @@
-//! The search of nodes for the tasks of one group: which take them, and which are better. Placing, explaining and rebalancing
-//! share it, so that all three come to the same answer.
+//! Node selection for a task group: filtering and ranking. Shared by scheduling, explanation and rebalancing so that
+//! their results are consistent.
 
 use std::sync::Arc;
 
@@ -13,36 +13,36 @@ use crate::node::NodeInfo;
 use crate::ranking::{BaseRank, Profile, Ranking};
 use crate::spread::{Branch, Nodes, Rank};
 
-/// What the group needs of a node, and how nodes are ranked for it.
+/// Requirements and ranking parameters of a group.
 pub(crate) struct Search<'g> {
     pub(crate) group: &'g Group<'g>,
     pub(crate) needs: Requirements,
     now_ns: i64,
-    /// The fullest node is best.
+    /// Whether to prefer the most utilized node.
     binpack: bool,
 }
 
 impl<'g> Search<'g> {
     pub(crate) fn new(cluster: &ClusterView, group: &'g Group<'g>, now_ns: i64) -> Search<'g> {
         let demand = Demand::new(group.service_id, group.spec, group.ports);
-        // Where nothing is reserved, nothing is ever full: one node would get all.
+        // Without reservations a node never fills up, so binpacking would put every task on one node.
         let reserves = demand.nano_cpus > 0 || demand.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && reserves;
         let needs = Requirements::new(demand, group.spec, &group.network_drivers);
         Search { group, needs, now_ns, binpack }
     }
 
-    /// Whether the fullest node is best.
+    /// Returns whether the most utilized node is preferred.
     pub(crate) fn binpack(&self) -> bool {
         self.binpack
     }
 
-    /// Recent failures of the spec on the node, if they are so many that it is avoided.
+    /// Returns the number of recent failures of the spec on the node, or 0 if it is below the penalty threshold.
     pub(crate) fn recent_failures(&self, info: &NodeInfo) -> usize {
         info.recent_failures(self.group.service_id, self.group.spec_version, self.now_ns)
     }
 
-    /// How good a node is for one more task; `None` if it takes none.
+    /// Returns the node's rank for one more task, or `None` if the task does not fit.
     pub(crate) fn rank(&self, info: &NodeInfo, index: usize) -> Option<Rank> {
         if Filter::BY_TASKS.into_iter().any(|filter| self.needs.fails(filter, info)) {
             return None;
@@ -58,7 +58,7 @@ impl<'g> Search<'g> {
         })
     }
 
-    /// The requirements that depend on the node alone.
+    /// Returns the requirements that depend only on the node.
     pub(crate) fn profile(&self) -> Profile {
         let placement = self.group.spec.placement.as_ref();
         Profile {
@@ -71,10 +71,10 @@ impl<'g> Search<'g> {
         }
     }
 
-    /// The ranking as a tree of the group's spread preferences.
+    /// Builds the decision tree for the group's spread preferences from `ranking`.
     pub(crate) fn tree<'r>(&self, cluster: &ClusterView, ranking: &'r Ranking) -> Branch<'r> {
         let mut tasks = vec![0; ranking.leaves.len()];
-        // Between the nodes of one leaf, what the leaf has does not matter.
+        // With a single leaf, its task count does not affect the decision.
         if tasks.len() > 1 {
             for (index, info) in cluster.nodes.values().enumerate() {
                 tasks[ranking.leaf_of(index)] += info.active_for_service(self.group.service_id);
@@ -83,7 +83,7 @@ impl<'g> Search<'g> {
         Branch::new(ranking, &tasks)
     }
 
-    /// Indices of the nodes that take the next task, the best first. Nothing is placed.
+    /// Returns the indexes of up to `limit` eligible nodes, best first, without assigning a task.
     pub(crate) fn ranked_nodes(&self, cluster: &ClusterView, limit: usize) -> Vec<usize> {
         let ranking = Ranking::new(cluster.nodes.values(), &self.needs, &self.profile());
         let mut tree = self.tree(cluster, &ranking);
@@ -96,7 +96,7 @@ impl<'g> Search<'g> {
     }
 }
 
-/// Takes each node once and leaves all as it is.
+/// Visits each node once without modifying the cluster.
 struct Preview<'a> {
     search: &'a Search<'a>,
     infos: Vec<&'a Arc<NodeInfo>>,

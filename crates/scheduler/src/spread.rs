@@ -1,5 +1,5 @@
-//! The decision tree of the spread preferences: branches by label value, at its leaves the nodes, best first.
-//! Tasks are handed out one at a time to the branch that has the fewest; a full branch is passed over.
+//! Decision tree for spread preferences. Branches correspond to label values, and leaves contain ranked nodes. Each task
+//! is assigned to the branch with the fewest tasks, skipping full branches.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, btree_set};
@@ -7,28 +7,27 @@ use std::iter::Peekable;
 
 use crate::ranking::{BaseRank, Leaf, Ranking};
 
-/// How good a node is; the smallest is best. `index` is the node's place in the order of ids, so ties are settled alike
-/// every time.
+/// Rank of a node; lower is better. `index` is the node's position in ID order and breaks ties deterministically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) failures: usize,
-    /// The smaller, the fuller; 0 for all where tasks are spread.
+    /// Negated utilization under the binpack strategy, so fuller nodes sort first; otherwise 0.
     pub(crate) binpack_score: i64,
     pub(crate) service_tasks: usize,
     pub(crate) total: usize,
     pub(crate) index: usize,
 }
 
-/// The nodes at the leaves of the tree.
+/// Access to the nodes at the leaves of the tree.
 pub(crate) trait Nodes {
-    /// How good a node is for one more task; `None` if it takes none.
+    /// Returns the node's rank for one more task, or `None` if the task does not fit.
     fn rank(&self, index: usize) -> Option<Rank>;
 
-    /// The node gets the task. Returns its new rank, if it can take another.
+    /// Assigns the task to a node. Returns the node's new rank if another task fits.
     fn assign(&mut self, index: usize) -> Option<Rank>;
 }
 
-/// A branch, or a leaf where there are no more preferences.
+/// A subtree of the decision tree. A leaf if no preferences remain.
 #[derive(Default)]
 pub(crate) struct Branch<'r> {
     tasks: usize,
@@ -38,7 +37,7 @@ pub(crate) struct Branch<'r> {
 }
 
 impl<'r> Branch<'r> {
-    /// The tree over all nodes. `tasks` says how many tasks the service has in each leaf, also on nodes that take no more.
+    /// Builds the tree. `tasks` contains the service's task count in each leaf, including tasks on ineligible nodes.
     pub(crate) fn new(ranking: &'r Ranking, tasks: &[usize]) -> Branch<'r> {
         let mut tree = Branch::default();
         for (leaf, tasks) in ranking.leaves.iter().zip(tasks) {
@@ -55,7 +54,7 @@ impl<'r> Branch<'r> {
         }
     }
 
-    /// Hands out one task. Returns the index of the node that took it.
+    /// Assigns one task and returns the index of the selected node.
     pub(crate) fn assign(&mut self, nodes: &mut impl Nodes) -> Option<usize> {
         let chosen = match &mut self.queue {
             Some(queue) => queue.assign(nodes),
@@ -79,8 +78,8 @@ impl<'r> Branch<'r> {
     }
 }
 
-/// The nodes of a leaf. What the service has to do with a node can only make it worse than its base rank, so
-/// only those in front are asked.
+/// Priority queue of the nodes in a leaf. Per-service state can only worsen a node's base rank, so full ranks are
+/// computed lazily, starting from the front.
 struct Queue<'r> {
     unranked: Peekable<btree_set::Iter<'r, BaseRank>>,
     ranked: BinaryHeap<Reverse<Rank>>,
@@ -106,7 +105,7 @@ impl<'r> Queue<'r> {
 }
 
 impl Rank {
-    /// The rank of a node where the service has nothing and never failed.
+    /// Returns the rank of a node with no tasks or failures of the service.
     fn lower_bound(base: &BaseRank) -> Rank {
         let BaseRank { binpack_score, total, index } = *base;
         Rank { failures: 0, binpack_score, service_tasks: 0, total, index }

@@ -1,5 +1,5 @@
-//! The daemon's end of the connection to `swarmd-sockets`. While it is open, the process leaves the sockets to the daemon.
-//! Blocks.
+//! Blocking client for `swarmd-sockets`. While the client is connected, the keeper process does not accept connections
+//! on the stored sockets.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,22 +9,22 @@ use std::time::Duration;
 
 use crate::protocol::{FileId, Request, Response};
 
-/// An answer takes no longer than this.
+/// Read and write timeout for requests.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to the process.
+/// Connection to the keeper process.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
 }
 
 impl Client {
-    /// Connects to the process that listens at `control`.
+    /// Connects to the control socket at `control`.
     pub fn connect(control: &Path) -> io::Result<Self> {
         Ok(Self { stream: swarm_supervisor::connect(control, TIMEOUT)? })
     }
 
-    /// The socket that was bound to `path`; `None` if there is none, or if something else is at `path` now.
+    /// Returns the stored socket for `path`, or `None` if no socket is stored or the path now refers to a different file.
     pub fn take(&mut self, path: &Path) -> io::Result<Option<UnixListener>> {
         swarm_supervisor::write(&mut self.stream, &Request::Take { path: path.to_owned() }, &[])?;
         let (response, fds) = swarm_supervisor::read::<Response>(&mut self.stream)?;
@@ -32,26 +32,26 @@ impl Client {
         Ok(fds.into_iter().next().filter(|_| is_current).map(UnixListener::from))
     }
 
-    /// Has the process keep a copy of `listener`, which is bound to `path`.
+    /// Stores a duplicate of `listener`, which is bound to `path`, in the keeper process.
     pub fn store(&mut self, path: &Path, listener: impl AsFd) -> io::Result<()> {
         let request = Request::Store { path: path.to_owned(), file: FileId::from_path(path)? };
         swarm_supervisor::write(&mut self.stream, &request, &[listener.as_fd()])?;
         swarm_supervisor::read::<Response>(&mut self.stream).map(drop)
     }
 
-    /// Ends the process.
+    /// Shuts down the keeper process and waits for it to exit.
     pub fn shutdown(mut self) -> io::Result<()> {
         swarm_supervisor::write(&mut self.stream, &Request::Shutdown, &[])?;
         swarm_supervisor::wait_closed(&mut self.stream);
         Ok(())
     }
 
-    /// Waits until the process has ended, or the connection is closed from here.
+    /// Blocks until the keeper process exits or the connection is closed locally.
     pub fn wait_closed(&mut self) {
         swarm_supervisor::wait_closed(&mut self.stream);
     }
 
-    /// The same connection, to close it from elsewhere.
+    /// Returns a second handle to the connection, so that another thread can close it.
     pub fn try_clone_stream(&self) -> io::Result<UnixStream> {
         self.stream.try_clone()
     }

@@ -1,10 +1,12 @@
-//! Listening sockets that outlive the daemon. A container that has bind-mounted a socket has that very socket: were it made
-//! anew at each start of the daemon, the container would be cut off for good. So a small process, `swarmd-sockets`, has a copy of
-//! each, and a new daemon takes them over. Who connects meanwhile waits in the kernel's queue.
+//! Keeps listening sockets open across daemon restarts.
 //!
-//! - [`protocol`]: what the daemon and the process say to each other.
-//! - [`client`]: the daemon's end.
-//! - [`process`]: the process.
+//! A bind mount refers to one specific socket, so recreating the socket on each daemon start would permanently
+//! disconnect the containers that mount it. Instead, the small `swarmd-sockets` process holds a duplicate of each socket
+//! and passes it to the next daemon. Connections wait in the listen backlog during the restart.
+//!
+//! - [`protocol`]: messages between the daemon and the keeper process.
+//! - [`client`]: client used by the daemon.
+//! - [`process`]: main loop of the keeper process.
 #![forbid(unsafe_code)]
 
 pub mod client;

@@ -1,5 +1,5 @@
-//! The process: it has sockets, and does nothing with them while a daemon is connected or may soon be. When a daemon stays
-//! away, clients are told so instead of waiting for ever.
+//! Main loop of the keeper process. The stored sockets are idle while a daemon is connected or restarting. If no daemon
+//! reconnects in time, clients receive an error instead of blocking indefinitely.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,29 +14,30 @@ use rustix::process::geteuid;
 
 use crate::protocol::{FileId, Request, Response};
 
-/// A daemon that is restarted or replaced by a newer one is back by then.
+/// Time allowed for a daemon restart or upgrade before clients are rejected.
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// A message of the daemon, and the request of a client that is refused, are read within this time.
+/// I/O timeout for control connections and rejected clients.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most connections at a time. Only a daemon and the one that replaces it have business here.
+/// Maximum number of control connections. Only the current daemon and its replacement are expected to connect.
 const MAX_PEERS: usize = 16;
-/// What clients are told while no daemon is there, as Docker's API tells errors.
-const UNAVAILABLE_RESPONSE: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n\
+/// HTTP response sent while no daemon is running, in the Docker Engine API error format.
+const UNAVAILABLE_RESPONSE: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: \
+ application/json\r\n\
      Content-Length: 52\r\nConnection: close\r\n\r\n\
      {\"message\":\"swarmd is not running on this node now\"}";
 
-/// What the process has.
+/// State of the keeper process.
 struct SocketKeeper {
     control: UnixListener,
-    /// Who is connected, the oldest first.
+    /// Control connections, oldest first.
     peers: Vec<Peer>,
-    /// When the last daemon went.
+    /// Time at which the last daemon disconnected.
     disconnected_at: Instant,
     stored: BTreeMap<PathBuf, StoredSocket>,
     grace_period: Duration,
 }
 
-/// Somebody who has connected. Any program of root's may, so one is a daemon only after it has asked for something.
+/// Control connection. Any root process can connect, so a peer is only treated as a daemon after its first valid request.
 struct Peer {
     stream: UnixStream,
     is_daemon: bool,
@@ -47,19 +48,19 @@ struct StoredSocket {
     listener: UnixListener,
 }
 
-/// What is to be done next.
+/// Event returned by polling the sockets.
 enum Event {
-    /// Somebody connects.
+    /// A new control connection is pending.
     Connected,
-    /// The peer with this index says something, or has gone.
+    /// The peer at this index sent data or disconnected.
     Peer(usize),
-    /// A client waits, and no daemon is there.
+    /// A client is waiting on this socket and no daemon is connected.
     Client(PathBuf),
-    /// The time is up that a daemon may be away.
+    /// The grace period expired.
     Timeout,
 }
 
-/// Serves the daemon at the socket `control` until that says so. Blocks.
+/// Serves requests on the `control` socket. Blocks until a daemon requests shutdown.
 pub fn run(control: &Path) -> io::Result<()> {
     serve(control, GRACE_PERIOD)
 }
@@ -75,7 +76,7 @@ fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
         grace_period,
     };
     while keeper.step()? {}
-    // Another process may have taken the place.
+    // Another process may have replaced the control socket.
     if FileId::from_path(control).ok() == Some(file) {
         std::fs::remove_file(control)?;
     }
@@ -83,7 +84,7 @@ fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
 }
 
 impl SocketKeeper {
-    /// Waits for something and does it. Returns whether to go on.
+    /// Waits for one event and handles it. Returns `false` on shutdown.
     fn step(&mut self) -> io::Result<bool> {
         match self.next_event()? {
             Event::Connected => {
@@ -94,7 +95,7 @@ impl SocketKeeper {
             }
             Event::Peer(index) => return Ok(self.handle_peer(index)),
             Event::Client(path) => {
-                // One that has given up meanwhile is no error.
+                // Ignore errors, because the client may have disconnected.
                 let _ = self.stored.get(&path).map(|stored| reject_client(&stored.listener));
             }
             Event::Timeout => {}
@@ -102,7 +103,8 @@ impl SocketKeeper {
         Ok(true)
     }
 
-    /// Adds a peer, unless it belongs to another user. If there are too many, the oldest gives way that has asked for nothing.
+    /// Adds a peer unless it runs as a different user. At the connection limit, evicts the oldest peer that has not sent
+    /// a request.
     fn add_peer(&mut self, stream: UnixStream) {
         let user = socket_peercred(&stream).map(|peer| peer.uid);
         if user != Ok(geteuid()) {
@@ -119,7 +121,7 @@ impl SocketKeeper {
         self.peers.iter().any(|peer| peer.is_daemon)
     }
 
-    /// Does what a peer says. Returns whether to go on.
+    /// Handles a request from the peer at `index`. Returns `false` on shutdown.
     fn handle_peer(&mut self, index: usize) -> bool {
         let Some(peer) = self.peers.get_mut(index) else { return true };
         handle_request(peer, &mut self.stored).unwrap_or_else(|_| {
@@ -153,7 +155,8 @@ impl SocketKeeper {
     }
 }
 
-/// Reads a request of `peer` and answers it. Returns whether the process goes on; fails if the peer has gone or is no daemon.
+/// Reads one request from `peer` and sends the response. Returns `false` on shutdown. Fails if the peer disconnected or
+/// sent an invalid request.
 fn handle_request(
     peer: &mut Peer,
     stored: &mut BTreeMap<PathBuf, StoredSocket>,
@@ -178,7 +181,7 @@ fn handle_request(
     Ok(true)
 }
 
-/// Which of `files` can be read, or has been closed; `None` if nothing happens within `patience`.
+/// Returns the index of the first readable or closed descriptor, or `None` on timeout.
 fn first_ready(fds: &[BorrowedFd<'_>], timeout: Option<Duration>) -> io::Result<Option<usize>> {
     let mut polled: Vec<PollFd<'_>> =
         fds.iter().map(|file| PollFd::new(file, PollFlags::IN)).collect();
@@ -193,13 +196,13 @@ fn first_ready(fds: &[BorrowedFd<'_>], timeout: Option<Duration>) -> io::Result<
     }
 }
 
-/// Tells a client that no daemon is there.
+/// Accepts one client and responds that the daemon is unavailable.
 fn reject_client(listener: &UnixListener) -> io::Result<()> {
     let (mut client, _) = listener.accept()?;
     client.set_nonblocking(false)?;
     client.set_read_timeout(Some(IO_TIMEOUT))?;
     client.set_write_timeout(Some(IO_TIMEOUT))?;
-    // A client that is answered before it has asked takes that for a broken connection.
+    // Read the request first, because clients treat an early response as a broken connection.
     let _ = client.read(&mut [0; 4096])?;
     client.write_all(UNAVAILABLE_RESPONSE.as_bytes())
 }
@@ -239,14 +242,14 @@ mod tests {
         let listener = UnixListener::bind(&path).unwrap();
         first.store(&path, &listener).unwrap();
         drop((first, listener));
-        // It waits while no daemon is there.
+        // The connection is queued while no daemon is running.
         let mut client = UnixStream::connect(&path).unwrap();
         let mut second = connect(&control);
-        let listener = second.take(&path).unwrap().expect("the socket is kept");
+        let listener = second.take(&path).unwrap().expect("socket should be stored");
         let (mut accepted, _) = listener.accept().unwrap();
         accepted.write_all(b"x").unwrap();
         client.read_exact(&mut [0]).unwrap();
-        // Somebody else has the path now.
+        // Bind a different socket to the same path.
         std::fs::remove_file(&path).unwrap();
         let _other = UnixListener::bind(&path).unwrap();
         assert!(second.take(&path).unwrap().is_none());
@@ -287,13 +290,14 @@ mod tests {
         drop(UnixStream::connect(&control).unwrap());
         let mut other_peer = UnixStream::connect(&control).unwrap();
         other_peer.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        // It is hung up on, or told nothing.
+        // The keeper closes the connection or does not respond.
         let _ = other_peer.read(&mut [0]);
         let mut client = UnixStream::connect(&path).unwrap();
-        // An answer shows that the process has seen all that came before.
+        // A response proves that the keeper has processed all earlier events.
         assert!(daemon.take(&path).unwrap().is_some());
         listener.set_nonblocking(true).unwrap();
-        let (mut accepted, _) = listener.accept().expect("the client is left to the daemon");
+        let (mut accepted, _) =
+            listener.accept().expect("client should still be queued for the daemon");
         accepted.write_all(b"x").unwrap();
         client.read_exact(&mut [0]).unwrap();
         daemon.shutdown().unwrap();

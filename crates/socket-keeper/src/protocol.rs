@@ -1,4 +1,5 @@
-//! What the daemon and the process say to each other. It is kept: a daemon takes over from the process of an older release.
+//! Control protocol between the daemon and the keeper process. It must remain backward compatible, because a daemon may
+//! connect to a keeper from an older release.
 
 use std::fs;
 use std::io;
@@ -7,25 +8,25 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// What the daemon asks for.
+/// Request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Give the socket that was bound to the path. It comes with the answer.
+    /// Fetches the socket stored for `path`. The descriptor is attached to the response.
     Take { path: PathBuf },
-    /// Have a copy of the socket that comes with the request.
+    /// Stores the socket descriptor attached to the request.
     Store { path: PathBuf, file: FileId },
-    /// End: the sockets are somebody else's now, or nobody's.
+    /// Terminates the keeper because its sockets are no longer needed.
     Shutdown,
 }
 
-/// An answer.
+/// Response from the keeper.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Response {
-    /// What the socket's path led to when it was kept; absent if no socket was asked for, or none is here.
+    /// Identity of the socket file at the time it was stored. `None` if no socket was requested or found.
     pub file: Option<FileId>,
 }
 
-/// Tells the file at a path from another one that took its place.
+/// Device and inode numbers, used to detect that the file at a path was replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileId {
     device: u64,
@@ -33,7 +34,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// Of the file that is at `path` now.
+    /// Returns the identity of the file currently at `path`.
     pub fn from_path(path: &Path) -> io::Result<Self> {
         let metadata = fs::symlink_metadata(path)?;
         Ok(Self { device: metadata.dev(), inode: metadata.ino() })

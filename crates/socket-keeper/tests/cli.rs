@@ -1,4 +1,4 @@
-//! The program as it is started.
+//! Tests for the `swarmd-sockets` binary.
 
 use std::process::Command;
 

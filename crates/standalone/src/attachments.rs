@@ -1,4 +1,4 @@
-//! Containers join networks of the cluster and leave them.
+//! Attaches containers to cluster networks and detaches them.
 
 use swarm_engine::{ContainerState, Phase};
 
@@ -8,12 +8,12 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{Endpoint, NetworkMode, Settings};
 
 impl Containers {
-    /// Whether an endpoint is in no network of this node. Such a network is looked for in the cluster.
+    /// Returns whether the endpoint refers to a cluster network. Any network that does not exist locally is assumed to be one.
     pub(crate) fn is_cluster_endpoint(&self, endpoint: &Endpoint) -> bool {
         endpoint.cluster.is_some() || self.network(&endpoint.network).is_err()
     }
 
-    /// Gives the container addresses in its networks of the cluster, where it has none yet.
+    /// Allocates addresses for the container's cluster endpoints that do not have one.
     pub(crate) async fn attach_cluster_networks(
         &self,
         container: &ContainerState,
@@ -50,13 +50,13 @@ impl Containers {
                 ContainersError::AttachRejected { network: requested, reason }
             }
         })?;
-        // It may be made anew under its name.
+        // Store the name, because the network may be recreated with a different ID.
         endpoint.network.clone_from(&network.name);
         (endpoint.cluster, endpoint.address) = (Some(network), Some(address));
         Ok(())
     }
 
-    /// Tells the cluster which containers are in its networks.
+    /// Reports the attachments of running containers to the cluster.
     pub(crate) async fn resume_attachments(&self) -> Result<()> {
         let mut attachments = Vec::new();
         for container in
@@ -78,8 +78,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Takes a running container out of a network of the cluster, which has given its place away. It joins again with its next
-    /// start.
+    /// Detaches a running container from a cluster network after the cluster revoked its attachment. The container
+    /// attaches again on its next start.
     pub async fn force_detach(&self, container: &str, network: &str) -> Result<()> {
         let entry = self.entry(container);
         let _guard = entry.op_lock.lock().await;
@@ -96,7 +96,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Whether the container reaches more than the networks that it is in.
+    /// Returns whether the container is attached to any non-internal network.
     pub(crate) fn has_external_access(&self, settings: &Settings) -> bool {
         settings.endpoints.iter().any(|endpoint| match &endpoint.cluster {
             Some(network) => endpoint.address.is_some() && !network.is_internal,
@@ -115,16 +115,16 @@ fn to_attachment(container: &ContainerState, endpoint: &Endpoint) -> ClusterAtta
     }
 }
 
-/// Refuses what the cluster decides for all that are in a network.
+/// Rejects endpoint options that cluster networks do not support.
 fn validate_endpoint(endpoint: &Endpoint, has_links: bool) -> Result<()> {
     let unsupported = if endpoint.static_ipv6.is_some() {
-        "an IPv6 address of its own: it follows from the other one"
+        "static IPv6 addresses: the IPv6 address is derived from the IPv4 address"
     } else if has_links || !endpoint.links.is_empty() {
-        "links: give the other container an alias there"
+        "links: use a network alias instead"
     } else {
         return Ok(());
     };
     let (network, reason) =
-        (endpoint.network.clone(), format!("no container there has {unsupported}"));
+        (endpoint.network.clone(), format!("cluster networks do not support {unsupported}"));
     Err(ContainersError::AttachRejected { network, reason })
 }

@@ -1,5 +1,7 @@
-//! Networks of the cluster, which containers of this node may join where they are attachable. The managers give out the addresses
-//! there, so a container cannot start in one while none of them answers; one that runs needs nobody.
+//! Interface to attachable cluster networks.
+//!
+//! The managers allocate addresses in these networks, so a container cannot start in one while no manager is reachable.
+//! Running containers do not depend on the managers.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -9,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use swarm_dns::supervisor::Supervisor;
 use swarm_overlay_net::Ipv6Subnet;
 
-/// A network of the cluster, as it was when the container came into it.
+/// Snapshot of a cluster network, taken when the container attached to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterNetwork {
     pub id: String,
     pub name: String,
-    /// The one of its subnets that the container's address is in.
+    /// The subnet that contains the container's address.
     pub subnet: Ipv4Net,
     pub gateway: Ipv4Addr,
     pub subnet6: Option<Ipv6Net>,
@@ -23,53 +25,54 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// Its IPv6 subnet, with the gateway of all containers.
+    /// Returns the IPv6 subnet and its gateway, if IPv6 is enabled.
     pub fn ipv6(&self) -> Option<Ipv6Subnet> {
         Some(Ipv6Subnet { subnet: self.subnet6?, gateway: self.gateway6? })
     }
 }
 
-/// A container in a network of the cluster, or one that asks for a place there.
+/// An existing or requested attachment of a container to a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterAttachment {
     pub container: String,
     pub name: String,
-    /// Name or id.
+    /// Network name or ID.
     pub network: String,
     pub aliases: Vec<String>,
-    /// The address that it has, or is always to have.
+    /// Current or static address of the container.
     pub address: Option<Ipv4Addr>,
 }
 
-/// Why a container is not let into a network of the cluster.
+/// Error from attaching a container to a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttachError {
-    /// The cluster has none of this name, or there is no cluster.
+    /// The network does not exist, or the node is not in a cluster.
     NotFound,
-    /// The managers cannot be asked now.
+    /// The managers are currently unreachable.
     Unavailable(String),
     Rejected(String),
 }
 
-/// What the cluster does for containers that it does not run.
+/// Cluster network operations for standalone containers.
 pub trait ClusterNetworks: Send + Sync {
-    /// Gives a container an address in a network, which is up when this ends. `names` resolves names for it.
+    /// Allocates an address for a container in a network. The network is set up when the future completes. `dns` is the
+    /// container's DNS server.
     fn attach(
         &self,
         attachment: ClusterAttachment,
         dns: Supervisor,
     ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>>;
-    /// Frees what a container has in this network, by its id, or in all.
+    /// Releases the container's attachment to the network with the specified ID, or to all networks.
     fn detach(&self, container: &str, network: Option<&str>);
-    /// Others find the container by this name from now on.
+    /// Updates the container's name in cluster DNS.
     fn rename(&self, container: &str, name: &str);
-    /// Whether this node is in a cluster now.
+    /// Returns whether the node is currently in a cluster.
     fn is_member(&self) -> bool;
-    /// Says which containers are in networks of the cluster when the daemon starts.
+    /// Reports the existing attachments at daemon startup.
     fn resume(&self, attachments: Vec<ClusterAttachment>, dns: Option<Supervisor>);
 }
 
-/// For containers of a host that never is in a cluster.
+/// Implementation for hosts that never join a cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct NoCluster;
 

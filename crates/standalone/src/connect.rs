@@ -1,4 +1,5 @@
-//! Containers join networks of this node or of the cluster, and leave them. One that does not run is there after its next start.
+//! Connects containers to local or cluster networks and disconnects them. For a stopped container, the change takes
+//! effect on the next start.
 
 use swarm_engine::{ContainerState, Phase};
 
@@ -8,7 +9,7 @@ use crate::host_config::{Endpoint, NetworkMode, Settings};
 use crate::start::attachments;
 
 impl Containers {
-    /// Puts a container into a network.
+    /// Connects a container to a network.
     pub async fn connect(&self, reference: &str, endpoint: Endpoint) -> Result<()> {
         let id = self.get_standalone(reference)?.id;
         let network = self.resolve_network_id(&endpoint.network);
@@ -25,8 +26,9 @@ impl Containers {
             NetworkMode::Private => {}
             NetworkMode::None => settings.network = NetworkMode::Private,
             NetworkMode::Host | NetworkMode::Container(_) => {
-                let message = "container cannot be disconnected from host network or connected to \
-                            another one while it shares a network";
+                let message = "container cannot be disconnected from host network or connected \
+                 to another \
+                     network while it shares a network namespace";
                 return Err(ContainersError::Invalid(message.to_owned()));
             }
         }
@@ -48,7 +50,7 @@ impl Containers {
         result
     }
 
-    /// The id of a network of this node. Any other name may be that of one of the cluster.
+    /// Returns the ID of a local network. Other references are returned unchanged because they may name a cluster network.
     fn resolve_network_id(&self, reference: &str) -> String {
         self.network(reference).map_or_else(|_| reference.to_owned(), |network| network.id)
     }
@@ -63,7 +65,7 @@ impl Containers {
         }
     }
 
-    /// Takes a container out of a network.
+    /// Disconnects a container from a network.
     pub async fn disconnect(&self, reference: &str, network: &str) -> Result<()> {
         let (id, network) = (self.get_standalone(reference)?.id, self.resolve_network_id(network));
         let entry = self.entry(&id);
@@ -91,8 +93,8 @@ impl Containers {
         self.update_dns_records(&removed).await
     }
 
-    /// Makes the network of a container as its settings say, and keeps them. Its published ports are led anew if the network is
-    /// left that they lead through.
+    /// Applies `settings` to the container's network sandbox and saves them. On disconnect, published ports are set up
+    /// again because they may have been forwarded through the removed network.
     pub(crate) async fn apply_endpoints(
         &self,
         container: &ContainerState,

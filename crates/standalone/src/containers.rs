@@ -1,4 +1,4 @@
-//! The containers of this node's users, and what they share.
+//! Shared state and core operations for standalone containers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -26,28 +26,28 @@ use crate::name_generator;
 use crate::network::{BRIDGE, Network, NetworkOptions, NetworkStore};
 use crate::restart::RestartPolicy;
 
-/// Containers that may have got the same name, counted, before another one is refused.
+/// Maximum number of attempts to generate an unused container name.
 const MAX_NAME_ATTEMPTS: u32 = 1000;
 
-/// Opens the node's data plane, or gives the one that is open. The error is for people.
+/// Callback that returns the node's data plane, opening it if necessary. The error is a user-facing message.
 pub type NetOpener = Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, String>> + Send + Sync>;
 
-/// What they need of the node.
+/// Dependencies and configuration for [`Containers`].
 pub struct ContainersConfig {
     pub engine: Engine,
     pub net: NetOpener,
-    /// The process that resolves names for these containers.
+    /// Configuration of the DNS server process for standalone containers.
     pub dns: DnsProcessConfig,
     pub cluster: Box<dyn ClusterNetworks>,
-    /// Folder for the records of networks.
+    /// Directory for network records.
     pub networks: PathBuf,
-    /// The host's resolv.conf(5).
+    /// Path to the host's resolv.conf(5).
     pub resolv_conf: PathBuf,
-    /// Ends what is done in the background. Containers go on.
+    /// Stops background tasks. Containers keep running.
     pub cancel: CancellationToken,
 }
 
-/// The containers of this node's users. Clones are the same ones.
+/// Manages the standalone containers on this node. Clones share state.
 #[derive(Clone)]
 pub struct Containers {
     pub(crate) inner: Arc<Inner>,
@@ -60,43 +60,44 @@ pub(crate) struct Inner {
     pub host_names: HostResolvConf,
     pub cluster: Box<dyn ClusterNetworks>,
     pub networks: NetworkStore,
-    /// Started when the first container has a network.
+    /// DNS server, started when the first container joins a network.
     resolver: OnceCell<Supervisor>,
     entries: Mutex<HashMap<String, Arc<ContainerEntry>>>,
-    /// Who has which address: by network, then by address, the id of the container.
+    /// Allocated addresses: maps network ID and address to container ID.
     pub addresses: Mutex<HashMap<String, BTreeMap<Ipv4Addr, String>>>,
-    /// Held while the resolver is told of names.
+    /// Serializes DNS record updates.
     pub dns_lock: tokio::sync::Mutex<()>,
-    /// Held while a network is made or removed.
+    /// Serializes network creation and removal.
     network_lock: tokio::sync::Mutex<()>,
     pub cancel: CancellationToken,
     pub tracker: TaskTracker,
 }
 
-/// What is known of a container only as long as the daemon runs.
+/// In-memory container state that is lost when the daemon restarts.
 #[derive(Default)]
 pub(crate) struct ContainerEntry {
-    /// Held while the container is started, ended or changed.
+    /// Serializes start, stop and update operations on the container.
     pub op_lock: tokio::sync::Mutex<()>,
     pub state: Mutex<RuntimeState>,
 }
 
 #[derive(Default)]
 pub(crate) struct RuntimeState {
-    /// When the container was started.
+    /// Time of the last start.
     pub started_at: Option<Instant>,
-    /// The pause before its last restart.
+    /// Delay before the last restart.
     pub restart_delay: Option<Duration>,
-    /// Cancelled when somebody else decides what happens to it next.
+    /// Canceled when another operation overrides the pending restart.
     pub restart: Option<CancellationToken>,
-    /// Secrets for its next start.
+    /// Secret files for the next start.
     pub files: Vec<SecretFile>,
-    /// Secret variables for its next start.
+    /// Secret environment variables for the next start.
     pub secret_env: SecretEnv,
 }
 
 impl Containers {
-    /// Takes over the containers and networks that there are. Those that run go on; [`Containers::resume`] looks after them.
+    /// Loads the existing containers and networks. Running containers keep running; call [`Containers::resume`] to
+    /// supervise them.
     pub async fn open(config: ContainersConfig) -> Result<Self> {
         let dir = config.networks;
         let networks = tokio::task::spawn_blocking(move || NetworkStore::open(dir)).await;
@@ -119,13 +120,13 @@ impl Containers {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Creates a container from an image of this node. One without a name gets one.
+    /// Creates a container from a local image. Generates a name if none is specified.
     pub async fn create(&self, spec: ContainerSpec, settings: Settings) -> Result<Container> {
         self.create_with(spec, settings, None).await
     }
 
-    /// Creates a container for a step of a build, on layers that need not be an image. Its name is its id. It is removed if the
-    /// daemon ends before its owner does that.
+    /// Creates a container for a build step, on layers that do not have to form an image. The container is named after
+    /// its ID, and is cleaned up if the daemon exits before the caller removes it.
     pub async fn create_step(
         &self,
         spec: ContainerSpec,
@@ -154,7 +155,7 @@ impl Containers {
         };
         if let Err(error) = self.inner.engine.set_metadata(&container.id, settings.to_value()).await
         {
-            // Without its settings it would be another container.
+            // The container would be misconfigured without its settings.
             self.discard(&container.id).await;
             return Err(error.into());
         }
@@ -168,7 +169,7 @@ impl Containers {
         let (random, mut attempt) = (rand::random(), 1);
         loop {
             let name = name_generator::generate(random, attempt);
-            // Whoever has the name just now may have it again in a moment.
+            // Skip names in use, even if their container is about to be removed.
             let is_taken = self.inner.engine.inspect(&name).is_ok();
             if !is_taken || attempt == MAX_NAME_ATTEMPTS {
                 match self.inner.engine.create(ContainerSpec { name, ..spec.clone() }).await {
@@ -180,7 +181,7 @@ impl Containers {
         }
     }
 
-    /// The container of a user with this name or id.
+    /// Returns the standalone container with the specified name or ID.
     pub(crate) fn get_standalone(&self, reference: &str) -> Result<ContainerState> {
         let container = self.inner.engine.inspect(reference)?;
         match container.owner() {
@@ -189,7 +190,7 @@ impl Containers {
         }
     }
 
-    /// All containers of users.
+    /// Returns all standalone containers.
     pub(crate) fn list_standalone(&self) -> Vec<ContainerState> {
         let mut containers = self.inner.engine.list();
         containers.retain(|container| container.owner() == Owner::User);
@@ -204,7 +205,7 @@ impl Containers {
         self.inner.entries.lock().remove(id);
     }
 
-    /// Whether a container that has ended is about to be started again.
+    /// Returns whether an exited container is about to be restarted.
     pub fn is_restarting(&self, container: &ContainerState) -> bool {
         let Phase::Exited(status) = &container.phase else { return false };
         if container.owner() == Owner::Task {
@@ -213,7 +214,7 @@ impl Containers {
         let settings = Settings::from_container(container);
         let is_pending =
             self.entry(&container.id).state.lock().restart.as_ref().is_none_or(|token| {
-                // Somebody has stopped it meanwhile.
+                // A canceled token means that the container was stopped after it exited.
                 !token.is_cancelled()
             });
         is_pending
@@ -222,7 +223,7 @@ impl Containers {
             && settings.restart.should_restart(status.code, settings.restart_count)
     }
 
-    /// Changes what the container may use, and what happens after its end.
+    /// Updates the container's resource limits and restart policy.
     pub async fn update(
         &self,
         reference: &str,
@@ -242,7 +243,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Gives the container another name, which others find it by from now on.
+    /// Renames the container and updates its DNS records.
     pub async fn rename(&self, reference: &str, name: &str) -> Result<()> {
         let container = self.get_standalone(reference)?;
         self.inner.engine.rename(&container.id, name).await?;
@@ -250,7 +251,7 @@ impl Containers {
         self.update_dns_records(&Settings::from_container(&container)).await
     }
 
-    /// Changes the settings of a container, and gives them.
+    /// Applies `change` to the container's settings, saves them and returns the result.
     pub(crate) async fn update_settings(
         &self,
         id: &str,
@@ -266,44 +267,44 @@ impl Containers {
         Ok(settings)
     }
 
-    /// The node's data plane.
+    /// Returns the node's data plane.
     pub(crate) async fn net(&self) -> Result<NodeNet> {
         (self.inner.net)().await.map_err(ContainersError::NetUnavailable)
     }
 
-    /// The process that resolves names.
+    /// Returns the DNS server, starting it if necessary.
     pub(crate) async fn resolver(&self) -> Result<&Supervisor> {
         let open = || Supervisor::open(self.inner.dns.clone());
         self.inner.resolver.get_or_try_init(open).await.map_err(ContainersError::Dns)
     }
 
-    /// The networks of this node, oldest first.
+    /// Returns the local networks, oldest first.
     pub fn networks(&self) -> Vec<Network> {
         self.inner.networks.list()
     }
 
-    /// The network of this node with this name, id or beginning of an id.
+    /// Returns the local network with the specified name, ID or ID prefix.
     pub fn network(&self, reference: &str) -> Result<Network> {
         self.inner.networks.find(reference)
     }
 
     pub async fn create_network(&self, options: NetworkOptions) -> Result<Network> {
         if options.name.trim().is_empty() {
-            return Err(ContainersError::Invalid("a network needs a name".to_owned()));
+            return Err(ContainersError::Invalid("network name is required".to_owned()));
         }
         let routes = self.net().await?.host_routes().await?;
         let _guard = self.inner.network_lock.lock().await;
         self.inner.networks.create(options, &routes).await
     }
 
-    /// The network for containers that ask for none. It is made when it is needed first.
+    /// Returns the default network, creating it on first use.
     pub async fn default_network(&self) -> Result<Network> {
         match self.network(BRIDGE) {
             Err(ContainersError::NetworkNotFound(_)) => {
                 let options =
                     NetworkOptions { name: BRIDGE.to_owned(), ..NetworkOptions::default() };
                 match self.create_network(options).await {
-                    // Somebody else was faster.
+                    // The network was created concurrently.
                     Err(ContainersError::NetworkExists(_)) => self.network(BRIDGE),
                     result => result,
                 }
@@ -312,7 +313,7 @@ impl Containers {
         }
     }
 
-    /// Removes a network that no container is in.
+    /// Removes a network. Fails if it is the default network or has active endpoints.
     pub async fn remove_network(&self, reference: &str) -> Result<Network> {
         let _guard = self.inner.network_lock.lock().await;
         let network = self.network(reference)?;
@@ -336,7 +337,7 @@ impl Containers {
         Ok(network)
     }
 
-    /// The containers that are in a network now, each with its endpoint there.
+    /// Returns the containers that are currently attached to a network, with their endpoints.
     pub fn members(&self, network: &str) -> Vec<(ContainerState, Endpoint)> {
         let member = |container: ContainerState| {
             let endpoints = Settings::from_container(&container).endpoints;
@@ -348,18 +349,18 @@ impl Containers {
         self.list_standalone().into_iter().filter_map(member).collect()
     }
 
-    /// The id by which the data plane knows a container's network namespace.
+    /// Returns the data plane's sandbox ID for a container's network namespace.
     pub(crate) fn sandbox(id: &str) -> String {
         format!("{NODE_PREFIX}{id}")
     }
 
-    /// Waits until what is done in the background has ended, after it was cancelled.
+    /// Waits for background tasks to exit after cancellation.
     pub async fn finish(&self) {
         self.inner.tracker.close();
         self.inner.tracker.wait().await;
     }
 
-    /// The used networks of this node by their ids.
+    /// Returns the local networks referenced by `settings`, keyed by ID.
     pub(crate) fn local_networks(&self, settings: &Settings) -> BTreeMap<String, Network> {
         let local = settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none());
         let ids = local.map(|endpoint| endpoint.network.clone());

@@ -1,5 +1,4 @@
-//! Connections to the programs in containers, as another program of the same container would make them: no port need be
-//! published, and no network is needed.
+//! Opens TCP connections from inside a container's network namespace. No published port or network is required.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,11 +13,11 @@ use tokio::time::timeout;
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 
-/// A program takes a connection at once, unless too many wait for it already.
+/// Connection timeout. A loopback connection completes immediately unless the listen backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Containers {
-    /// Connects to a port of a container's own address, whoever the container belongs to.
+    /// Connects to a port on the loopback address of a standalone or task container.
     pub async fn dial(&self, reference: &str, port: u16) -> Result<TcpStream> {
         let engine = &self.inner.engine;
         let container = engine.inspect(reference)?;
@@ -28,7 +27,7 @@ impl Containers {
         let pid =
             container.pid.filter(|_| container.phase == Phase::Running).ok_or_else(not_running)?;
         let namespace = NetNs::open(Path::new(&format!("/proc/{pid}/ns/net")))?;
-        // Until it was open, the id might have become that of another process.
+        // The PID may have been reused before the namespace was opened.
         if engine.inspect(&container.id)?.pid != Some(pid) {
             return Err(not_running());
         }
@@ -36,7 +35,7 @@ impl Containers {
         for address in [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()] {
             match connect(&namespace, SocketAddr::new(address, port)).await? {
                 Ok(connection) => return Ok(connection),
-                // Programs that listen on IPv6 alone are rare, so the first word counts.
+                // Report the IPv4 error, because IPv6-only listeners are rare.
                 Err(error) => {
                     first_error.get_or_insert(error);
                 }
@@ -47,7 +46,7 @@ impl Containers {
     }
 }
 
-/// The socket is of the namespace that it was opened in, wherever it is used.
+/// Connects from `namespace`. A socket remains in the namespace in which it was created.
 async fn connect(namespace: &NetNs, address: SocketAddr) -> Result<io::Result<TcpStream>> {
     let open = if address.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
     let socket = match namespace.run(open).await? {

@@ -1,5 +1,5 @@
-//! By which names containers find each other: in each network but the default one, by their names, the beginnings of their ids
-//! and their aliases there.
+//! DNS records for standalone containers. On every network except the default network, containers are resolvable by
+//! name, short ID and network alias.
 
 use std::net::Ipv4Addr;
 
@@ -14,13 +14,14 @@ use crate::links::link_records;
 use crate::network::Network;
 use crate::start::attachments;
 
-/// Digits of an id that are a name too.
+/// Length of the short container ID, which is also a DNS name.
 const SHORT_ID_LEN: usize = 12;
 
 impl Containers {
-    /// Tells the resolver who is in the networks of these settings now, and who is about to be: whoever has an address there.
+    /// Updates the DNS zones of the local networks in `settings`. Zones include every container with an allocated
+    /// address, even if it is still starting.
     pub(crate) async fn update_dns_records(&self, settings: &Settings) -> Result<()> {
-        // One after the other, so that what is told last is what holds.
+        // Serialize updates so that a stale zone cannot overwrite a newer zone.
         let _guard = self.inner.dns_lock.lock().await;
         for network in self.local_networks(settings).values() {
             let (id, zone) =
@@ -31,13 +32,13 @@ impl Containers {
         Ok(())
     }
 
-    /// The containers that have an address in a network, each with its endpoint there.
+    /// Returns the containers that have an address in `network`, with their endpoints.
     fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
         let allocated = self.inner.addresses.lock().get(&network.id).cloned().unwrap_or_default();
         let member = |(address, id): (Ipv4Addr, String)| {
             let container = self.get_standalone(&id).ok()?;
             let mut endpoints = Settings::from_container(&container).endpoints.into_iter();
-            // It may have been given the network by its name.
+            // The endpoint may reference the network by name.
             let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
             let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
             Some((container, endpoint))
@@ -45,7 +46,7 @@ impl Containers {
         allocated.into_iter().filter_map(member).collect()
     }
 
-    /// Answers for names at 127.0.0.11 in the container's network namespace.
+    /// Serves DNS on 127.0.0.11 in the container's network namespace.
     pub(crate) async fn serve_dns(&self, id: &str, settings: &Settings) -> Result<()> {
         self.inner.host_names.refresh().await;
         let host = self.inner.host_names.current();
@@ -54,7 +55,7 @@ impl Containers {
                 .into_iter()
                 .map(|attachment| attachment.network_id)
                 .collect(),
-            // The names that only this container has are kept as if it were a stack of its own.
+            // Link records are scoped by treating the container as its own stack.
             stack: id.to_owned(),
             ndots: host.for_container(&settings.dns).ndots(),
             upstreams: host.for_host_network(&settings.dns).upstreams(),
@@ -73,7 +74,7 @@ impl Containers {
     }
 }
 
-/// The names of a network with these members.
+/// Builds the DNS zone for a network and its members.
 fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone {
     let mut zone = Zone::new(&network.name);
     zone.insert_subnet(network.subnet.into());

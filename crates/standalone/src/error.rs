@@ -1,4 +1,4 @@
-//! Why a container or network could not be had, in variants by what the caller can do.
+//! Errors for standalone containers and local networks, grouped by how the caller can handle them.
 
 use swarm_engine::EngineError;
 use swarm_overlay_net::NetError;
@@ -9,33 +9,33 @@ pub enum ContainersError {
     Engine(#[from] EngineError),
     #[error(transparent)]
     Net(#[from] NetError),
-    /// Another container, a service or a process of the host has it.
-    #[error("port {port} of the host is taken by {holder}")]
+    /// The host port is used by another container, a service or a host process.
+    #[error("host port {port} is already in use by {holder}")]
     PortInUse { port: u16, holder: String },
-    /// The node's data plane cannot be opened.
-    #[error("networks of this node: {0}")]
+    /// The node's data plane could not be opened.
+    #[error("node networking is unavailable: {0}")]
     NetUnavailable(String),
-    #[error("names of the container: {0}")]
+    #[error("failed to configure container DNS: {0}")]
     Dns(#[source] std::io::Error),
-    /// The container belongs to a task, so its service decides.
-    #[error("container {0} belongs to a task of the cluster: change its service")]
+    /// The container belongs to a task and must be managed through its service.
+    #[error("container {0} is managed by a swarm task: update its service instead")]
     ManagedByTask(String),
-    /// It runs already, or does not run.
+    /// The operation is not valid in the container's current state.
     #[error("{0}")]
     InvalidState(String),
-    /// No program in the container takes connections there.
-    #[error("nothing answers on port {port} of container {container}: {}", .reason.kind())]
+    /// No process in the container accepted the connection.
+    #[error("failed to connect to port {port} of container {container}: {}", .reason.kind())]
     DialFailed { container: String, port: u16, reason: std::io::Error },
-    /// The request makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
     #[error("network {0} not found")]
     NetworkNotFound(String),
-    /// The cluster does not let the container into its network.
+    /// The cluster rejected the network attachment.
     #[error("could not attach to network {network}: {reason}")]
     AttachRejected { network: String, reason: String },
-    /// The cluster's managers cannot be asked for an address now.
-    #[error("could not attach to network {network} of the cluster: {reason}")]
+    /// No manager is reachable to allocate an address.
+    #[error("could not attach to cluster network {network}: {reason}")]
     ManagerUnavailable { network: String, reason: String },
     #[error("network with name {0} already exists")]
     NetworkExists(String),
@@ -43,14 +43,14 @@ pub enum ContainersError {
     NetworkInUse { network: String, containers: String },
     #[error("{0} is a pre-defined network and cannot be removed")]
     Predefined(String),
-    #[error("write the records of networks: {0}")]
+    #[error("failed to write network records: {0}")]
     State(#[source] std::io::Error),
 }
 
 pub type Result<T, E = ContainersError> = std::result::Result<T, E>;
 
 impl ContainersError {
-    /// That of a command that could not be run, as a shell has it.
+    /// Returns the shell-style exit code if the error is a failure to execute the command.
     pub fn exit_code(&self) -> Option<i32> {
         match self {
             Self::Engine(error) => error.exit_code(),

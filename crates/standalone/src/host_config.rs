@@ -1,4 +1,4 @@
-//! What is kept with each container beside what the engine runs. The engine has it in its record.
+//! Per-container settings that the engine does not interpret. They are stored in the engine's container record.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,103 +12,103 @@ pub use swarm_overlay_net::{HostPort, Protocol};
 use crate::cluster::ClusterNetwork;
 use crate::restart::RestartPolicy;
 
-/// Of one container.
+/// Host configuration and persistent runtime state of a standalone container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
     pub restart: RestartPolicy,
-    /// Whether the container is removed after its end, with its anonymous volumes.
+    /// Whether the container and its anonymous volumes are removed when it exits.
     pub auto_remove: bool,
-    /// Whether its input ends when a client leaves who may write to it.
+    /// Whether stdin is closed when a client attached to it disconnects.
     pub stdin_once: bool,
     pub network: NetworkMode,
-    /// The networks that it is in, unless `network` says something else.
+    /// Network endpoints, used unless `network` selects another mode.
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<PortRange>,
-    /// Whether each port that it or its image exposes gets a port of the host.
+    /// Whether all ports exposed by the container or its image are published.
     pub publish_all: bool,
-    /// Ports that it exposes beside those of its image.
+    /// Ports exposed in addition to the image's ports.
     pub exposed: Vec<(u16, Protocol)>,
     pub dns: DnsOverrides,
-    /// Lines of its hosts file: a name, and its address or `host-gateway`.
+    /// Extra hosts file entries: a hostname and its address or `host-gateway`.
     pub hosts: Vec<(String, String)>,
-    /// Other containers that it knows by names of its own: the container, and the name.
+    /// Legacy links, as pairs of target container and alias.
     pub links: Vec<(String, String)>,
-    /// The container whose processes it sees.
+    /// Container to share a PID namespace with.
     pub pid: Option<String>,
-    /// Whether it is a step of a build, which nobody goes on with after the daemon.
+    /// Whether the container runs a build step. Build steps are not resumed after a daemon restart.
     pub is_build_step: bool,
-    /// What the client of Docker's API asked for, to be shown as it was.
+    /// Original Docker API create request, returned unchanged on inspect.
     pub request: Value,
-    /// Ports of the host as they are bound while it runs.
+    /// Host ports bound while the container is running.
     pub bound_ports: Vec<HostPort>,
-    /// Restarts since somebody started it.
+    /// Number of restarts since the last manual start.
     pub restart_count: u32,
-    /// Whether somebody has stopped it.
+    /// Whether the container was stopped manually.
     pub was_stopped: bool,
-    /// Whether it was started, and what follows the end of this run was not done yet.
+    /// Whether the container was started and its exit has not been handled yet.
     pub started: bool,
-    /// Why it did not start when it was to last.
+    /// Error from the last start attempt, if it failed.
     pub failure: Option<StartFailure>,
 }
 
-/// Why a container has not started.
+/// Details of a failed container start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartFailure {
-    /// As a shell has it: 127 if there is no such program, 126 if it cannot be run.
+    /// Shell-style exit code: 127 if the command was not found, 126 if it is not executable.
     pub code: i32,
     pub message: String,
 }
 
-/// Where a container's packets go.
+/// Network mode of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkMode {
-    /// To the networks that it is in.
+    /// A private network namespace, connected to the container's endpoints.
     #[default]
     Private,
     Host,
     None,
-    /// Wherever those of the container with this name or id go.
+    /// The network namespace of the container with this name or ID.
     Container(String),
 }
 
-/// A container in a network.
+/// A container's endpoint on a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
-    /// Id of the network.
+    /// Network ID.
     pub network: String,
-    /// Names that others find it by, beside its own.
+    /// DNS names in addition to the container name.
     pub aliases: Vec<String>,
-    /// Containers that it knows by names of its own there: the container, and the name.
+    /// Links on this network, as pairs of target container and alias.
     pub links: Vec<(String, String)>,
-    /// The address that it is always to have.
+    /// Static IPv4 address.
     pub static_ipv4: Option<Ipv4Addr>,
-    /// An IPv6 address that it is always to have.
+    /// Static IPv6 address.
     pub static_ipv6: Option<Ipv6Addr>,
-    /// Addresses beside those of the network's subnets.
+    /// Additional addresses outside the network's subnets.
     pub link_local: Vec<IpAddr>,
-    /// The hardware address that its link is always to have.
+    /// Static MAC address.
     pub mac: Option<[u8; 6]>,
-    /// Options that mean something to whoever asked for them.
+    /// Opaque options provided by the client.
     pub options: BTreeMap<String, String>,
-    /// The address that it has while it runs.
+    /// Address assigned while the container is running.
     pub address: Option<Ipv4Addr>,
-    /// Of a network of the cluster: what it was when the container came into it last. `network` is its name then.
+    /// For a cluster network, its state at the last attach. In that case, `network` contains the network name.
     pub cluster: Option<ClusterNetwork>,
 }
 
-/// A port of the container, and those of the host of which one leads there.
+/// Mapping from one port in a host port range to a container port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRange {
     pub host_ip: Option<IpAddr>,
-    /// The first and the last one. 0 stands for any.
+    /// First and last host port. 0 means any port.
     pub published: (u16, u16),
     pub target: u16,
     pub protocol: Protocol,
 }
 
-/// Reads a port of a container, such as `80/tcp`.
+/// Parses a container port such as `80/tcp`.
 pub fn parse_port(text: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let all = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
@@ -117,23 +117,23 @@ pub fn parse_port(text: &str) -> Option<(u16, Protocol)> {
 }
 
 impl Settings {
-    /// Those of a container; the defaults if it belongs to a task.
+    /// Returns the settings of a container, or the defaults for a task container.
     pub fn from_container(container: &ContainerState) -> Self {
         Self::from_value(container.metadata())
     }
 
-    /// What was not written here is as if nothing was asked for.
+    /// Deserializes stored settings, falling back to the defaults if they are missing or invalid.
     fn from_value(value: &Value) -> Self {
         serde_json::from_value(value.clone()).unwrap_or_default()
     }
 
-    /// As the engine keeps them.
+    /// Serializes the settings for storage in the engine.
     pub fn to_value(&self) -> Value {
-        // Structs of texts and numbers always serialise.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_value(self).unwrap_or_default()
     }
 
-    /// Forgets what holds only while the container runs.
+    /// Clears the state that is valid only while the container is running.
     pub fn clear_runtime_state(&mut self) {
         self.started = false;
         self.bound_ports.clear();
@@ -142,7 +142,7 @@ impl Settings {
 }
 
 impl Endpoint {
-    /// Whether this is its network: the id of one of this node, the name or id of one of the cluster.
+    /// Returns whether the endpoint is on `network`: the ID of a local network, or the name or ID of a cluster network.
     pub fn matches_network(&self, network: &str) -> bool {
         self.network == network
             || self.cluster.as_ref().is_some_and(|cluster| cluster.id == network)

@@ -1,18 +1,18 @@
-//! Containers that belong to no task: those that people and programs run on this node by themselves, as with `docker run`.
+//! Standalone containers: containers that are not managed by a task, such as containers created with `docker run`.
 //!
-//! The engine runs them, and says in its record whose they are ([`swarm_engine::Owner`]). Here is what it does not know: their
-//! networks, their names, and what happens after their end. The agent never touches them, and this crate never touches those of
-//! tasks. They need no cluster, and outlive the node's leaving of one.
+//! The engine runs these containers and records their [`swarm_engine::Owner`]. This crate adds networking, DNS and exit
+//! handling. The agent never manages standalone containers, and this crate never manages task containers. Standalone
+//! containers do not require a cluster and keep running when the node leaves one.
 //!
-//! - [`settings`]: what is kept with each container; [`restart`]: when one is started again.
-//! - [`network`]: the networks of this node.
-//! - [`cluster`]: what is needed of a cluster; `guests`: containers in its networks.
-//! - `start`: a container gets its network and runs; `stop`, `remove`: it ends.
-//! - `links`: containers that it knows by names of its own.
-//! - `connect`: it joins and leaves networks while it runs; `names`: who is found there.
-//! - `dial`: connections to the programs inside.
-//! - `repair`: what other programs have taken from it is put back.
-//! - `supervise`: follows the ends of containers, those before the start of the daemon too.
+//! - [`host_config`]: per-container settings; [`restart`]: restart policies.
+//! - [`network`]: node-local networks.
+//! - [`cluster`]: the interface to the cluster; `attachments`: attachment to cluster networks.
+//! - `start`, `stop`, `remove`: the container lifecycle.
+//! - `links`: legacy container links.
+//! - `connect`: connecting and disconnecting networks; `dns`: DNS records.
+//! - `dial`: TCP connections to ports inside a container.
+//! - `repair`: periodic repair of network state after external changes.
+//! - `supervise`: exit handling, including exits that occurred while the daemon was down.
 #![forbid(unsafe_code)]
 
 mod attachments;

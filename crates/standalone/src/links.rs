@@ -1,5 +1,5 @@
-//! Links: containers that another one knows by names of its own. In the default network they are lines of its hosts file and
-//! variables of its environment, in others names that only it can ask for.
+//! Legacy container links. On the default network, links are implemented as hosts file entries and environment
+//! variables. On other networks, they are DNS records visible only to the linking container.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,12 +14,12 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{Endpoint, NetworkMode, PortRange, Protocol, Settings, parse_port};
 use crate::network::Network;
 
-/// Variables of a linked container that say nothing of what it offers.
+/// Environment variables of a linked container that are not exported.
 const EXCLUDED_ENV: [&str; 2] = ["HOME", "PATH"];
-/// How long a container waits for those that it is linked to, when all of them are started with the daemon.
+/// Maximum time that a container waits for its link targets at daemon startup.
 const LINK_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A running container by the name that another one has for it.
+/// A running link target and its alias.
 pub(crate) struct LinkTarget {
     pub alias: String,
     pub address: Ipv4Addr,
@@ -28,7 +28,7 @@ pub(crate) struct LinkTarget {
 }
 
 impl Containers {
-    /// The containers that one in the default network is linked to. All of them must run.
+    /// Returns the link targets of a container on the default network. Fails if a target is not running.
     pub(crate) async fn link_targets(
         &self,
         name: &str,
@@ -50,7 +50,7 @@ impl Containers {
         Ok(targets)
     }
 
-    /// Links that are no names: those of a container in the default network.
+    /// Returns the container's links if it is on the default network, where links are not DNS records.
     fn default_network_links(&self, settings: &Settings) -> Vec<(String, String)> {
         let is_default =
             |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
@@ -61,7 +61,7 @@ impl Containers {
         }
     }
 
-    /// All ports that a container or its image exposes.
+    /// Returns all ports exposed by the container or its image.
     pub(crate) async fn exposed_ports(
         &self,
         container: &ContainerState,
@@ -75,11 +75,11 @@ impl Containers {
         image_ports.keys().filter_map(|text| parse_port(text)).chain(container_ports).collect()
     }
 
-    /// Forgets the link by this name. A run that has it keeps it to its end.
+    /// Removes the link with the specified alias. A running container keeps the link until it exits.
     pub async fn unlink(&self, reference: &str, alias: &str) -> Result<()> {
         let container = self.get_standalone(reference)?;
         if !Settings::from_container(&container).links.iter().any(|(_, name)| name == alias) {
-            let message = format!("container {} has no link {alias}", container.name);
+            let message = format!("container {} has no link named {alias}", container.name);
             return Err(ContainersError::Invalid(message));
         }
         let entry = self.entry(&container.id);
@@ -89,7 +89,7 @@ impl Containers {
         self.update_settings(&container.id, remove_link).await.map(drop)
     }
 
-    /// Waits a moment for the containers that this one is linked to, as they are being started too.
+    /// Waits briefly for the container's link targets, which are being started concurrently.
     pub(crate) async fn wait_for_link_targets(&self, container: &ContainerState) {
         let mut events = self.inner.engine.events();
         let deadline = Instant::now() + LINK_WAIT_TIMEOUT;
@@ -106,14 +106,14 @@ impl Containers {
 }
 
 impl LinkTarget {
-    /// Lines of the hosts file.
+    /// Returns the hosts file entries for this link.
     pub fn hosts(&self) -> impl Iterator<Item = (IpAddr, String)> {
         let names: BTreeSet<String> = [self.alias.clone(), self.container.name.clone()].into();
         let address = IpAddr::V4(self.address);
         names.into_iter().map(move |name| (address, name))
     }
 
-    /// Variables for a container called `name`, as Docker has made them since its first version.
+    /// Returns the Docker-compatible link environment variables for the container called `name`.
     pub fn environment(&self, name: &str) -> Vec<String> {
         let (alias, address) = (&self.alias, self.address);
         let prefix = alias.to_uppercase().replace('-', "_");
@@ -136,7 +136,7 @@ impl LinkTarget {
     }
 }
 
-/// The names that only this container has for others in a network.
+/// Returns the DNS records for the container's links in `network`, which are visible only to that container.
 pub(crate) fn link_records(
     network: &Network,
     container: &ContainerState,

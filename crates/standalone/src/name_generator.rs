@@ -1,5 +1,5 @@
-//! Names for containers that nobody has named: a quality and a person who has found something out, such as
-//! `quiet_faraday`. People tell them apart more easily than ids. Pure.
+//! Generates container names of the form `adjective_scientist`, such as `quiet_faraday`, which are easier to distinguish
+//! than IDs.
 
 const ADJECTIVES: &[&str] = &[
     "agile", "amber", "brisk", "calm", "careful", "cheerful", "clever", "cosy", "curious",
@@ -73,7 +73,7 @@ const SCIENTISTS: &[&str] = &[
     "volta",
 ];
 
-/// The name that these random bits stand for. It is counted from the second attempt on, because others have the name itself.
+/// Returns the name selected by `random`. From the second attempt on, the attempt number is appended to avoid a conflict.
 pub fn generate(random: u64, attempt: u32) -> String {
     let (adjectives, scientists) = (ADJECTIVES.len() as u64, SCIENTISTS.len() as u64);
     let adjective = ADJECTIVES[(random % adjectives) as usize];

@@ -1,6 +1,6 @@
-//! The networks of this node, as `docker network create` makes them. Each has a record in a folder of its own.
+//! Node-local networks, as created by `docker network create`. Each network is stored as a record in a dedicated directory.
 //!
-//! The first one, `bridge`, exists always. Containers do not know each other by name there, as with Docker.
+//! The default network, `bridge`, always exists. As in Docker, it does not resolve container names.
 
 pub mod subnet;
 
@@ -20,33 +20,33 @@ use swarm_overlay_net::{NODE_PREFIX, NetworkTable};
 use crate::error::{ContainersError, Result};
 use crate::host_config::Endpoint;
 
-/// Name of the network that containers are in without asking for one.
+/// Name of the default network.
 pub const BRIDGE: &str = "bridge";
 
-/// A network of this node.
+/// A node-local network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Network {
-    /// 64 hexadecimal digits.
+    /// Network ID of 64 hexadecimal digits.
     pub id: String,
     pub name: String,
-    /// Nanoseconds since 1970.
+    /// Creation time in nanoseconds since the Unix epoch.
     pub created_at: u64,
     pub subnet: Ipv4Net,
     pub gateway: Ipv4Addr,
-    /// The part of the subnet that addresses are taken from.
+    /// Range within the subnet from which addresses are allocated.
     pub range: Option<Ipv4Net>,
-    /// Addresses that no container gets.
+    /// Addresses excluded from allocation.
     pub reserved: Vec<Ipv4Addr>,
     pub subnet6: Option<Ipv6Net>,
-    /// Whether containers reach nothing outside.
+    /// Whether external connectivity is disabled.
     pub is_internal: bool,
-    /// Whether the host reaches containers at their own addresses.
+    /// Whether the host can reach containers directly at their addresses.
     pub is_reachable: bool,
-    /// What the client of Docker's API asked for, to be shown as it was.
+    /// Original Docker API create request, returned unchanged on inspect.
     pub request: Value,
 }
 
-/// What a new network is to be.
+/// Options for creating a network.
 #[derive(Debug, Clone, Default)]
 pub struct NetworkOptions {
     pub name: String,
@@ -54,7 +54,7 @@ pub struct NetworkOptions {
     pub gateway: Option<Ipv4Addr>,
     pub range: Option<Ipv4Net>,
     pub reserved: Vec<Ipv4Addr>,
-    /// Whether it has IPv6 too, be it without a subnet that somebody chose.
+    /// Whether IPv6 is enabled, even if no IPv6 subnet is specified.
     pub has_ipv6: bool,
     pub subnet6: Option<Ipv6Net>,
     pub is_internal: bool,
@@ -62,7 +62,7 @@ pub struct NetworkOptions {
 }
 
 impl Network {
-    /// The id by which the data plane knows it.
+    /// Returns the network's ID in the data plane.
     pub fn net_id(&self) -> String {
         format!("{NODE_PREFIX}{}", self.id)
     }
@@ -71,7 +71,7 @@ impl Network {
         self.name == BRIDGE
     }
 
-    /// The first address that nobody has. `None` if there is none.
+    /// Returns the first unallocated address, or `None` if the range is exhausted.
     pub fn first_free_address(&self, is_taken: impl Fn(Ipv4Addr) -> bool) -> Option<Ipv4Addr> {
         let is_free = |address: &Ipv4Addr| {
             self.is_assignable(*address) && !self.reserved.contains(address) && !is_taken(*address)
@@ -85,7 +85,7 @@ impl Network {
             && address != self.subnet.broadcast()
     }
 
-    /// Fails if no container can have this address here.
+    /// Validates that `address` can be assigned to a container on this network.
     pub fn validate_static_address(&self, address: Ipv4Addr) -> Result<()> {
         let message = match self.subnet.contains(&address) {
             false => format!("no configured subnet or ip range contain the IP address {address}"),
@@ -95,25 +95,25 @@ impl Network {
         Err(ContainersError::Invalid(message))
     }
 
-    /// Its IPv6 subnet, with the gateway of all containers.
+    /// Returns the IPv6 subnet and its gateway, if IPv6 is enabled.
     pub fn ipv6(&self) -> Option<Ipv6Subnet> {
         let subnet = self.subnet6?;
         Some(Ipv6Subnet { subnet, gateway: subnet.hosts().next()? })
     }
 
-    /// The IPv6 address of a running container here: the one that it is always to have, or that which follows from the other.
+    /// Returns the IPv6 address of a running container: its static address, or the address derived from its IPv4 address.
     pub fn address6(&self, endpoint: &Endpoint) -> Option<Ipv6Addr> {
         let derived = self.ipv6()?.derive_address(endpoint.address?);
         Some(endpoint.static_ipv6.unwrap_or(derived))
     }
 
-    /// The addresses of a running container here, by which others find it.
+    /// Returns the IPv4 and IPv6 addresses of a running container on this network.
     pub fn addresses(&self, endpoint: &Endpoint) -> Vec<IpAddr> {
         let ipv6 = self.address6(endpoint).map(IpAddr::V6);
         endpoint.address.map(IpAddr::V4).into_iter().chain(ipv6).collect()
     }
 
-    /// The network as the data plane makes it.
+    /// Returns the data plane configuration for this network.
     pub fn table(&self) -> NetworkTable {
         NetworkTable {
             id: self.net_id(),
@@ -136,14 +136,14 @@ impl Network {
     }
 }
 
-/// All networks of this node.
+/// Persistent store of node-local networks.
 pub(crate) struct NetworkStore {
     dir: PathBuf,
     by_id: Mutex<BTreeMap<String, Network>>,
 }
 
 impl NetworkStore {
-    /// Reads the records in `folder`. Blocks on the disk.
+    /// Loads the records in `dir`. Performs blocking I/O.
     pub fn open(dir: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut by_id = BTreeMap::new();
@@ -155,7 +155,7 @@ impl NetworkStore {
                 Ok(network) => drop(by_id.insert(network.id.clone(), network)),
                 Err(error) => {
                     let path = path.display();
-                    tracing::warn!(%path, %error, "could not read the record of a network");
+                    tracing::warn!(%path, %error, "failed to read network record");
                 }
             }
         }
@@ -168,7 +168,7 @@ impl NetworkStore {
         networks
     }
 
-    /// The network with this name or id, or whose id alone begins so.
+    /// Finds a network by name, ID or unique ID prefix.
     pub fn find(&self, reference: &str) -> Result<Network> {
         let by_id = self.by_id.lock();
         let exact = by_id.get(reference).or_else(|| by_id.values().find(|n| n.name == reference));
@@ -182,7 +182,7 @@ impl NetworkStore {
         }
     }
 
-    /// Makes a network. `routes` lead to what the host reaches, with which its subnet should not overlap.
+    /// Creates a network. `routes` are the host's routes, which the subnet should not overlap.
     pub async fn create(&self, options: NetworkOptions, routes: &[Ipv4Net]) -> Result<Network> {
         let existing = self.list();
         if existing.iter().any(|network| network.name == options.name) {
@@ -233,17 +233,17 @@ impl NetworkStore {
     }
 }
 
-/// A random id. That of the default network follows from its name, because it is known before the network is made.
+/// Generates a random network ID. The default network has a fixed ID because it is referenced before the network is created.
 fn generate_id(name: &str) -> String {
     if name == BRIDGE { default_id() } else { hex::encode(rand::random::<[u8; 32]>()) }
 }
 
-/// The id of the default network.
+/// Returns the ID of the default network.
 pub fn default_id() -> String {
     format!("{:0<64}", hex::encode(BRIDGE))
 }
 
-/// Nanoseconds since 1970.
+/// Returns the current time in nanoseconds since the Unix epoch.
 fn now() -> u64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)

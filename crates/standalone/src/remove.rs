@@ -1,4 +1,4 @@
-//! Removes containers, with their networks and names.
+//! Container removal and cleanup of network resources and DNS records.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{NetworkMode, Settings};
 
 impl Containers {
-    /// Removes a container. With `force`, one that runs is killed first.
+    /// Removes a container. With `force`, a running container is killed first.
     ///
-    /// One of a task may be removed too, as with Docker: its service makes another task.
+    /// As in Docker, a task's container can also be removed, and its service then creates a replacement task.
     pub async fn remove(&self, reference: &str, force: bool, volumes: RemoveVolumes) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
         let id = container.id.clone();
@@ -22,7 +22,7 @@ impl Containers {
         }
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
-        // It may have been started or removed since.
+        // Check again, because the container may have been started or removed before the lock was acquired.
         self.ensure_removable(&id, force)?;
         self.cancel_restart(&id);
         self.inner.engine.stop(&id, None, Some(Duration::ZERO)).await?;
@@ -49,26 +49,26 @@ impl Containers {
         )))
     }
 
-    /// Removes a container that does not run, with what was made for it alone. Says so in the log if that fails. The caller
-    /// holds its lock, as for all below.
+    /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must hold the container's
+    /// lock, as for the methods below.
     pub(crate) async fn discard(&self, id: &str) {
         self.release_network(id).await;
         match self.inner.engine.remove(id, RemoveVolumes::Anonymous).await {
             Ok(()) | Err(EngineError::NotFound(_)) => self.remove_entry(id),
             Err(error) => {
-                tracing::warn!(container = id, %error, "could not remove an ended container");
+                tracing::warn!(container = id, %error, "failed to remove exited container");
             }
         }
     }
 
-    /// Frees what a container has had for its last run, and notes that.
+    /// Releases the network resources from the container's last run and saves the updated settings.
     pub(crate) async fn release(&self, id: &str) {
         if let Some(settings) = self.release_network(id).await {
             self.save_settings(id, &settings).await;
         }
     }
 
-    /// Keeps settings after the end of a container. If that fails, what follows the end is done again with the next daemon.
+    /// Saves settings after a container exits. If saving fails, exit handling is repeated after the next daemon start.
     pub(crate) async fn save_settings(&self, id: &str, settings: &Settings) {
         let is_unchanged = self
             .get_standalone(id)
@@ -76,19 +76,19 @@ impl Containers {
         if !is_unchanged
             && let Err(error) = self.inner.engine.set_metadata(id, settings.to_value()).await
         {
-            tracing::warn!(container = id, %error, "could not note the settings of a container");
+            tracing::warn!(container = id, %error, "failed to save container settings");
         }
     }
 
-    /// Frees the addresses, ports, names and the network namespace that a container has. Gives its settings without them. What
-    /// cannot be freed now is freed when the daemon is started again.
+    /// Releases the container's addresses, ports, DNS records and network namespace, and returns the updated settings.
+    /// Resources that cannot be released now are cleaned up at the next daemon start.
     pub(crate) async fn release_network(&self, id: &str) -> Option<Settings> {
         let container = self.get_standalone(id).ok()?;
         let before = Settings::from_container(&container);
         Some(self.release_network_with(&container, &before).await)
     }
 
-    /// Like [`Containers::free`], by settings that were not kept yet.
+    /// Like [`Containers::release_network`], but uses settings that have not been saved yet.
     pub(crate) async fn release_network_with(
         &self,
         container: &ContainerState,
@@ -96,14 +96,14 @@ impl Containers {
     ) -> Settings {
         let mut settings = before.clone();
         settings.clear_runtime_state();
-        // It may have left all its networks since.
+        // The container may have been disconnected from all networks since it started.
         let has_sandbox = matches!(before.network, NetworkMode::Private | NetworkMode::None);
         if has_sandbox
             && before.started
             && let Err(error) = self.teardown_sandbox(container, &settings).await
         {
             let name = &container.name;
-            tracing::warn!(container = %name, %error, "could not free the network of a container");
+            tracing::warn!(container = %name, %error, "failed to release container network");
         }
         settings
     }
@@ -115,7 +115,7 @@ impl Containers {
     ) -> Result<()> {
         let sandbox = Self::sandbox(&container.id);
         self.net().await?.delete_sandbox(&sandbox).await?;
-        // Others may have its addresses only now that nothing leads to it.
+        // Release the addresses only after the sandbox has been deleted, so that no traffic reaches it.
         for allocated in self.inner.addresses.lock().values_mut() {
             allocated.retain(|_, owner| *owner != container.id);
         }
@@ -127,7 +127,7 @@ impl Containers {
         self.update_dns_records(settings).await
     }
 
-    /// Removes all containers that do not run and pass, and gives their ids.
+    /// Removes all stopped containers that match `filter` and returns their IDs.
     pub async fn prune(&self, filter: impl Fn(&ContainerState) -> bool) -> Result<Vec<String>> {
         let mut removed = Vec::new();
         for container in self.list_standalone() {
@@ -135,7 +135,7 @@ impl Containers {
             if is_stopped && filter(&container) {
                 match self.remove(&container.id, false, RemoveVolumes::Keep).await {
                     Ok(()) => removed.push(container.id),
-                    // Somebody has removed it meanwhile, or has started it.
+                    // The container was removed or started concurrently.
                     Err(
                         ContainersError::Engine(EngineError::NotFound(_))
                         | ContainersError::InvalidState(_),

@@ -1,5 +1,4 @@
-//! Puts back what other programs, or the kernel, have taken from running containers: their links, and the process that knows
-//! names.
+//! Repairs the network links and DNS server of running containers after changes by other processes or the kernel.
 
 use std::time::Duration;
 
@@ -10,16 +9,16 @@ use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{NetworkMode, Settings};
 
-/// How often everything is compared with what it should be, as for tasks.
+/// Interval between repair passes. Matches the interval for tasks.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Containers {
-    /// Compares and repairs until it is dropped.
+    /// Runs repair passes until the future is dropped.
     pub(crate) async fn repair(&self) {
         loop {
             tokio::time::sleep(REPAIR_INTERVAL).await;
             if let Err(error) = self.repair_pass().await {
-                tracing::warn!(%error, "could not repair networks of containers");
+                tracing::warn!(%error, "failed to repair container networks");
             }
         }
     }
@@ -34,7 +33,7 @@ impl Containers {
             return Ok(());
         }
         let net = self.net().await?;
-        // With tasks on the node, their agent looks after all networks.
+        // If the node runs tasks, the agent repairs all networks.
         if net.sandboxes().await.iter().all(|id| id.starts_with(NODE_PREFIX)) {
             net.repair_networks().await.into_iter().for_each(log_repair);
         }
@@ -46,7 +45,7 @@ impl Containers {
         }
         let check = self.resolver().await?.check().await.map_err(ContainersError::Dns)?;
         if check.restarted {
-            tracing::warn!("the process that knows containers' names had ended: started it again");
+            tracing::warn!("DNS server for standalone containers exited; restarted it");
         }
         let needs_sockets = |id: &str| {
             let sandbox = Self::sandbox(id);
@@ -63,8 +62,8 @@ fn log_repair(repair: Repair) {
     let location = repair.resource;
     match repair.outcome {
         Ok(changes) => {
-            tracing::warn!(%location, count = changes.len(), "repaired the node's networks")
+            tracing::warn!(%location, count = changes.len(), "repaired node networks")
         }
-        Err(error) => tracing::warn!(%location, %error, "could not repair the node's networks"),
+        Err(error) => tracing::warn!(%location, %error, "failed to repair node networks"),
     }
 }

@@ -1,31 +1,31 @@
-//! When a container that has ended is started again. Pure.
+//! Restart policies and restart backoff for standalone containers.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Pause before the first restart.
+/// Delay before the first restart.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(100);
-/// Longest pause: each one is twice as long as the last.
+/// Maximum restart delay. The delay doubles with each restart.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
-/// A container that has run for so long gets the first pause again.
+/// Uptime after which the restart delay is reset.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(10);
 
-/// What happens after the end of a container, as with `docker run --restart`.
+/// Restart policy of a container, as set by `docker run --restart`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestartPolicy {
     #[default]
     Never,
-    /// It is started again if it has failed, at most so many times. 0 stands for no limit.
+    /// Restart after a non-zero exit, up to this many times. 0 means unlimited.
     OnFailure(u32),
-    /// It is always started again. If somebody has stopped it, it stays so until the daemon is started.
+    /// Always restart. A manually stopped container is restarted only when the daemon starts.
     Always,
-    /// As `Always`, but a container that somebody has stopped stays so.
+    /// Like `Always`, but a manually stopped container is never restarted.
     UnlessStopped,
 }
 
 impl RestartPolicy {
-    /// Whether a container is started again that has ended by itself with this code, after so many restarts.
+    /// Returns whether to restart a container that exited with `code` after `restart_count` restarts.
     pub fn should_restart(self, code: i32, restart_count: u32) -> bool {
         match self {
             Self::Never => false,
@@ -36,7 +36,7 @@ impl RestartPolicy {
         }
     }
 
-    /// Whether a container that does not run is started when the daemon is.
+    /// Returns whether a stopped container is started when the daemon starts.
     pub fn starts_with_daemon(self, was_stopped: bool) -> bool {
         match self {
             Self::Never | Self::OnFailure(_) => false,
@@ -46,7 +46,7 @@ impl RestartPolicy {
     }
 }
 
-/// The pause before the next restart, after the last one and the time that the container has run.
+/// Returns the delay before the next restart, based on the previous delay and the container's uptime.
 pub fn next_delay(last: Option<Duration>, uptime: Duration) -> Duration {
     let last = last.filter(|_| uptime < BACKOFF_RESET_UPTIME);
     last.map_or(MIN_RESTART_DELAY, |last| (last * 2).min(MAX_RESTART_DELAY))

@@ -1,4 +1,4 @@
-//! Starts a container: it gets addresses, a network namespace, names and ports of the host, and then runs.
+//! Container startup: allocates addresses, creates the network namespace, sets up DNS and host ports, and starts the process.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,13 +18,13 @@ use crate::host_config::{Endpoint, NetworkMode, PortRange, Settings, StartFailur
 use crate::links::LinkTarget;
 use crate::network::Network;
 
-/// The address that stands for the host in a container's hosts file.
+/// Placeholder for the host's address in extra hosts entries.
 const HOST_GATEWAY: &str = "host-gateway";
-/// The exit code of a container that did not start, unless its command was the reason. Docker has the same.
+/// Exit code for a start failure that was not caused by the command. Matches Docker.
 const START_FAILURE_CODE: i32 = 128;
 
 impl Containers {
-    /// Starts a container on somebody's request.
+    /// Starts a container on user request.
     pub async fn start(&self, reference: &str) -> Result<()> {
         let id = self.get_standalone(reference)?.id;
         let entry = self.entry(&id);
@@ -33,7 +33,7 @@ impl Containers {
         self.start_locked(&id).await
     }
 
-    /// Does the same with files and variables that are in memory only, and only for this run.
+    /// Like [`Containers::start`], with secret files and variables that are held in memory for this run only.
     pub async fn start_with_secrets(
         &self,
         reference: &str,
@@ -46,7 +46,7 @@ impl Containers {
         self.start(reference).await
     }
 
-    /// Like [`Containers::start`]. The caller holds the container's lock, as for all below.
+    /// Like [`Containers::start`], but the caller must hold the container's lock, as for the methods below.
     pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
         let reset = |settings: &mut Settings| {
             (settings.restart_count, settings.was_stopped) = (0, false);
@@ -64,7 +64,7 @@ impl Containers {
         result
     }
 
-    /// Starts a container that does not run, after a change of its settings.
+    /// Applies `change` to the settings of a stopped container and starts it.
     pub(crate) async fn start_container(
         &self,
         id: &str,
@@ -75,7 +75,7 @@ impl Containers {
             let message = format!("container {} is already running", container.name);
             return Err(ContainersError::InvalidState(message));
         }
-        // It may be started so soon after its end that nothing has followed yet.
+        // The previous exit may not have been handled yet, so release its resources first.
         let mut settings =
             self.release_network_with(&container, &Settings::from_container(&container)).await;
         change(&mut settings);
@@ -99,7 +99,7 @@ impl Containers {
         let id = &container.id;
         settings.started = true;
         for endpoint in &mut settings.endpoints {
-            // A network may be made after the containers that name it.
+            // Resolve the network now, because it may have been created after the container.
             if let Ok(network) = self.network(&endpoint.network) {
                 (endpoint.network, endpoint.cluster) = (network.id, None);
             }
@@ -126,7 +126,7 @@ impl Containers {
             metadata: Some(settings.to_value()),
         };
         if let NetworkMode::Container(other) = &settings.network {
-            // With its network, it has the names that belong to it.
+            // A container that shares a network namespace also shares the hostname, hosts file and DNS configuration.
             let other = self.inner.engine.inspect(other)?;
             options.hostname = Some(other.plan().hostname.clone());
             options.address = other.spec().address;
@@ -137,7 +137,7 @@ impl Containers {
         let (ready_tx, ready_rx) = oneshot::channel();
         let connect = async {
             let connected = self.create_sandbox(container, settings).await;
-            // The set-up may have failed before.
+            // The receiver is dropped if the setup has already failed.
             let _ = ready_tx.send(connected.is_ok());
             connected
         };
@@ -145,14 +145,15 @@ impl Containers {
         let (connected, set_up) = tokio::join!(connect, engine.set_up_with(id, options, connected));
         connected?;
         set_up?;
-        // It is known only now which ports it has got.
+        // Save again now that the host ports have been assigned.
         self.save_settings(id, settings).await;
         engine.start(id).await?;
         self.entry(id).state.lock().started_at = Some(Instant::now());
         Ok(())
     }
 
-    /// Gives the container addresses, and says where its network will be, which [`Containers::connect_new`] makes.
+    /// Allocates the container's addresses and returns its network namespace, which [`Containers::create_sandbox`]
+    /// creates later.
     async fn reserve_network(
         &self,
         container: &ContainerState,
@@ -167,7 +168,7 @@ impl Containers {
                 self.assign_addresses(&container.id, settings)?;
                 self.attach_cluster_networks(container, settings).await?;
             }
-            // A namespace of its own has 127.0.0.1 at least.
+            // A private namespace provides at least a loopback interface.
             NetworkMode::None => {}
             NetworkMode::Host => return Ok(EngineNetwork::Host),
             NetworkMode::Container(other) => return self.shared_network(other),
@@ -176,7 +177,7 @@ impl Containers {
         Ok(EngineNetwork::Namespace(file))
     }
 
-    /// Makes the network of a container that has one of its own, while the container is set up.
+    /// Creates the sandbox of a container with a private network namespace. Runs concurrently with the container setup.
     async fn create_sandbox(
         &self,
         container: &ContainerState,
@@ -204,7 +205,7 @@ impl Containers {
             let result =
                 net.create_sandbox(&sandbox, attachments(settings), host_ports.collect()).await;
             let Err(NetError::PortInUse { port, holder, .. }) = &result else { break result? };
-            // The next port of a range may be free.
+            // Try the next port in the range.
             let ranges = ports.iter().zip(&mut first_free);
             let range = ranges
                 .into_iter()
@@ -221,7 +222,7 @@ impl Containers {
         self.serve_dns(&container.id, settings).await
     }
 
-    /// Gives the container an address in each of its networks, which it has until it is released.
+    /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
     pub(crate) fn assign_addresses(&self, id: &str, settings: &mut Settings) -> Result<()> {
         self.validate_addresses(settings)?;
         let networks = self.local_networks(settings);
@@ -255,7 +256,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Fails if the container is always to have an address that it cannot have. A network may be made after it.
+    /// Validates the container's static addresses. Networks that do not exist yet are skipped.
     pub(crate) fn validate_addresses(&self, settings: &Settings) -> Result<()> {
         for endpoint in &settings.endpoints {
             if let (Some(fixed), Ok(network)) =
@@ -267,13 +268,13 @@ impl Containers {
         Ok(())
     }
 
-    /// Fails if the IPv6 address that the container is always to have is not to be had.
+    /// Validates that the static IPv6 address is in the network's subnet and is not in use.
     fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
         let Some(fixed) = endpoint.static_ipv6 else { return Ok(()) };
         let invalid = |message: String| Err(ContainersError::Invalid(message));
         if !network.subnet6.is_some_and(|subnet| subnet.contains(&fixed)) {
             let name = &network.name;
-            return invalid(format!("{fixed} is in no IPv6 subnet of network {name}"));
+            return invalid(format!("address {fixed} is not in an IPv6 subnet of network {name}"));
         }
         let mut peers = self.members(&network.id).into_iter().filter(|(other, _)| other.id != id);
         match peers.find(|(_, peer)| network.address6(peer) == Some(fixed)) {
@@ -282,7 +283,7 @@ impl Containers {
         }
     }
 
-    /// The ports of the host that are to lead to the container.
+    /// Returns the port mappings to publish for the container.
     async fn ports_to_publish(
         &self,
         container: &ContainerState,
@@ -304,7 +305,7 @@ impl Containers {
         ports
     }
 
-    /// The network of a container whose namespace another one shares.
+    /// Returns the network of the referenced container, for `--network container:NAME`.
     fn shared_network(&self, reference: &str) -> Result<EngineNetwork> {
         let other = self.inner.engine.inspect(reference)?;
         if other.phase != Phase::Running {
@@ -319,7 +320,7 @@ impl Containers {
         }
     }
 
-    /// The file of a namespace of a running container.
+    /// Returns the path of a running container's namespace of the specified `kind`.
     fn namespace_path(&self, reference: &str, kind: &str) -> Result<PathBuf> {
         let other = self.inner.engine.inspect(reference)?;
         match other.pid.filter(|_| other.phase == Phase::Running) {
@@ -331,7 +332,7 @@ impl Containers {
         }
     }
 
-    /// Lines of the hosts file: those that were asked for, and other containers by names of the container's own.
+    /// Returns the hosts file entries for extra hosts and links.
     async fn hosts_entries(
         &self,
         settings: &Settings,
@@ -352,7 +353,7 @@ impl Containers {
         Ok(lines)
     }
 
-    /// The address at which the container reaches the host.
+    /// Returns the address at which the container can reach the host.
     async fn host_address(&self, settings: &Settings) -> Result<IpAddr> {
         let mut local = self.local_networks(settings).into_values();
         let local = local.find(|network| !network.is_internal).map(|network| network.net_id());
@@ -376,7 +377,7 @@ impl Containers {
     }
 }
 
-/// The networks of a container for the data plane.
+/// Converts the container's endpoints to data plane attachments.
 pub(crate) fn attachments(settings: &Settings) -> Vec<Attachment> {
     let attachment = |endpoint: &Endpoint| {
         let network_id = match &endpoint.cluster {

@@ -1,4 +1,4 @@
-//! Ends containers, and starts them again, on somebody's request.
+//! Stop, kill and restart operations.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::Settings;
 use crate::restart::RestartPolicy;
 
-/// How long a killed container is waited for.
+/// Maximum time to wait for a killed container to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
 impl Containers {
-    /// Ends a container with its own signal, or this one. Returns false if it did not run.
+    /// Stops a container with `signal` or its configured stop signal. Returns `false` if it was not running.
     ///
-    /// One of a task may be ended too, as with Docker: its service sees a task that has failed.
+    /// As in Docker, a task's container can also be stopped, and its service then treats the task as failed.
     pub async fn stop(
         &self,
         reference: &str,
@@ -34,7 +34,8 @@ impl Containers {
         Ok(true)
     }
 
-    /// Sends a signal to the first process of a container. It is not started again if this ends it as a stop would.
+    /// Sends a signal to the container's main process. The stop signal, `SIGKILL` and `SIGTERM` also suppress the
+    /// restart policy.
     pub async fn kill(&self, reference: &str, signal: i32) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
         if container.phase != Phase::Running {
@@ -43,7 +44,7 @@ impl Containers {
         }
         let is_stop_signal =
             signal == container.stop_signal() || matches!(signal, SIGKILL | SIGTERM);
-        // Whoever is changing the container meanwhile says what follows: a slow stop must not keep it from being killed.
+        // Do not wait for the lock, because a slow stop must not block a kill. The lock holder determines the next step.
         if is_stop_signal && container.owner() == Owner::User {
             let entry = self.entry(&container.id);
             if let Ok(_guard) = entry.op_lock.try_lock() {
@@ -52,7 +53,7 @@ impl Containers {
             }
         }
         self.inner.engine.kill(&container.id, signal).await?;
-        // Whoever kills a container removes it next. One that hangs is no reason to wait for ever.
+        // Wait for the exit because clients usually remove the container next. The timeout covers hung containers.
         if signal == SIGKILL
             && timeout(KILL_TIMEOUT, self.inner.engine.wait(&container.id)).await.is_ok()
         {
@@ -61,7 +62,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Ends a container if it runs, and starts it.
+    /// Stops the container if it is running, then starts it.
     pub async fn restart(
         &self,
         reference: &str,
@@ -70,7 +71,7 @@ impl Containers {
     ) -> Result<()> {
         let id = self.get_standalone(reference)?.id;
         let entry = self.entry(&id);
-        // Nothing follows the end in between: one that is to be removed after its end stays.
+        // Hold the lock throughout so that exit handling cannot auto-remove the container.
         let _guard = entry.op_lock.lock().await;
         self.cancel_restart(&id);
         self.inner.engine.stop(&id, signal, grace).await?;
@@ -78,7 +79,7 @@ impl Containers {
         Ok(self.inner.engine.publish_event(&id, ContainerAction::Restart)?)
     }
 
-    /// Keeps the container from being started again by its policy. Returns whether it runs.
+    /// Prevents the restart policy from restarting the container. Returns whether it is running.
     async fn suppress_restart(&self, id: &str) -> Result<bool> {
         let container = self.inner.engine.inspect(id)?;
         if container.owner() == Owner::Task {
@@ -87,13 +88,13 @@ impl Containers {
         let entry = self.entry(id);
         let _guard = entry.op_lock.lock().await;
         self.cancel_restart(id);
-        // It may have been started since.
+        // The container may have been started before the lock was acquired.
         let container = self.get_standalone(id)?;
         self.mark_stopped(&container).await?;
         Ok(container.phase == Phase::Running)
     }
 
-    /// The caller holds the container's lock.
+    /// Records a manual stop. The caller must hold the container's lock.
     async fn mark_stopped(&self, container: &ContainerState) -> Result<()> {
         if Settings::from_container(container).restart != RestartPolicy::Never {
             self.update_settings(&container.id, |settings| settings.was_stopped = true).await?;
@@ -101,7 +102,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Somebody else decides what happens to the container next.
+    /// Cancels a pending restart, if any.
     pub(crate) fn cancel_restart(&self, id: &str) {
         if let Some(restart) = self.entry(id).state.lock().restart.take() {
             restart.cancel();

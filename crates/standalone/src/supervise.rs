@@ -1,5 +1,5 @@
-//! What happens after the end of a container: its network is freed, and it is started again or removed, as it was asked for. It
-//! may have ended while no daemon ran.
+//! Exit handling: releases a container's network, then restarts or removes the container as configured. Also handles
+//! exits that occurred while the daemon was down.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,25 +15,25 @@ use crate::host_config::{NetworkMode, Settings};
 use crate::restart::next_delay;
 use crate::start::attachments;
 
-/// Pause before a container is started again that could not get an address of the cluster.
+/// Delay before retrying a start that failed because no manager could allocate an address.
 const MANAGER_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Containers {
-    /// Looks after the containers that there are, and from now on after each that ends.
+    /// Restores the existing containers and starts handling container exits.
     pub async fn resume(&self) {
-        // Listens first, so that no end is missed.
+        // Subscribe first so that no exit is missed.
         let mut events = self.inner.engine.events();
         if let Err(error) = self.remove_stale_sandboxes().await {
-            tracing::warn!(%error, "could not free the networks of containers that have ended");
+            tracing::warn!(%error, "failed to remove stale network sandboxes");
         }
         for container in self.list_standalone() {
             if let Err(error) = self.resume_container(&container).await {
                 let name = &container.name;
-                tracing::warn!(container = %name, %error, "could not take over a container");
+                tracing::warn!(container = %name, %error, "failed to restore container");
             }
         }
         if let Err(error) = self.resume_attachments().await {
-            tracing::warn!(%error, "could not take over containers in networks of the cluster");
+            tracing::warn!(%error, "failed to restore cluster network attachments");
         }
         let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
         let task = async move {
@@ -58,8 +58,8 @@ impl Containers {
         self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
     }
 
-    /// Deletes network namespaces whose containers do not run: a daemon that was killed could not do it. Their addresses and
-    /// ports are free for others by now.
+    /// Deletes the sandboxes of stopped containers that a killed daemon left behind. Their addresses and ports are
+    /// already available for reuse.
     async fn remove_stale_sandboxes(&self) -> Result<()> {
         if self.inner.networks.list().is_empty() && !self.inner.cluster.is_member() {
             return Ok(());
@@ -81,7 +81,7 @@ impl Containers {
 
     async fn resume_container(&self, container: &ContainerState) -> Result<()> {
         if container.metadata().is_null() {
-            // An earlier daemon was killed while it created the container, whose client was never told of it.
+            // The previous daemon was killed during creation, before the client received the container ID.
             self.discard(&container.id).await;
             return Ok(());
         }
@@ -94,13 +94,13 @@ impl Containers {
                 self.entry(&container.id).state.lock().started_at = Some(Instant::now());
                 return self.restore_network(container, &settings).await;
             }
-            // The last daemon was ended while it started the container.
+            // The previous daemon exited while starting the container.
             Phase::Created if settings.started => {
                 self.inner.engine.stop(&container.id, None, Some(Duration::ZERO)).await?;
                 self.spawn_exit_handler(container.id.clone());
             }
             Phase::Exited(_) if settings.started => self.spawn_exit_handler(container.id.clone()),
-            // Its client has gone before the start.
+            // The client disconnected before starting the container.
             Phase::Created | Phase::Exited(_) if settings.auto_remove => {
                 self.discard(&container.id).await;
             }
@@ -112,7 +112,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Has the data plane and the resolver know again what the container has.
+    /// Restores the container's addresses, sandbox and DNS records after a daemon restart.
     async fn restore_network(&self, container: &ContainerState, settings: &Settings) -> Result<()> {
         if settings.network != NetworkMode::Private {
             return Ok(());
@@ -140,9 +140,9 @@ impl Containers {
         self.inner.tracker.spawn(cancel.run_until_cancelled_owned(task));
     }
 
-    /// Does what is to be done after the end of a container, unless it was done already.
+    /// Handles the exit of a container unless it has already been handled.
     pub(crate) async fn handle_exit(&self, id: &str) {
-        // A container of a task, or one that is removed already.
+        // Skip task containers and containers that were already removed.
         if self.get_standalone(id).is_err() {
             return;
         }
@@ -169,8 +169,8 @@ impl Containers {
         }
     }
 
-    /// Starts a container after a pause, unless somebody else decides otherwise meanwhile. It counts as a restart if the
-    /// container has ended by itself.
+    /// Starts a container after `delay` unless the restart is canceled first. `is_restart` determines whether the
+    /// restart count is incremented.
     fn schedule_restart(&self, id: String, delay: Duration, is_restart: bool) {
         let token = CancellationToken::new();
         self.entry(&id).state.lock().restart = Some(token.clone());
@@ -192,13 +192,14 @@ impl Containers {
                 .await;
             match result {
                 Ok(()) => {}
-                // They may only just be starting, as this host is.
+                // The managers may still be starting, like this host.
                 Err(error @ ContainersError::ManagerUnavailable { .. }) => {
-                    tracing::info!(container = %id, %error, "a container waits for the managers");
+                    tracing::info!(container = %id, %error,
+                        "container start is waiting for a manager");
                     containers.schedule_restart(id, MANAGER_RETRY_DELAY, is_restart);
                 }
                 Err(error) => {
-                    tracing::warn!(container = %id, %error, "could not start a container again");
+                    tracing::warn!(container = %id, %error, "failed to restart container");
                     token.cancel();
                 }
             }
@@ -207,7 +208,7 @@ impl Containers {
     }
 }
 
-/// Whether a container has ended, and what follows was not done yet.
+/// Returns whether a standalone container has exited and its exit has not been handled yet.
 fn has_unhandled_exit(container: &ContainerState) -> bool {
     container.owner() == Owner::User
         && matches!(container.phase, Phase::Exited(_))

@@ -1,9 +1,8 @@
-//! Communication between the daemon and those of its processes that keep running when it is restarted: `swarmd-wireguard`,
-//! `swarmd-dns` and `swarmd-sockets`. Messages of JSON go over a unix socket that only root may open. Files may come with a
-//! message. All calls block.
+//! IPC between the daemon and the helper processes that keep running across daemon restarts: `swarmd-wireguard`,
+//! `swarmd-dns` and `swarmd-sockets`. JSON messages, optionally with file descriptors, are sent over a root-only Unix
+//! socket. All calls are blocking.
 //!
-//! The shims of containers have another protocol, because their connections also carry the output of containers, which is no
-//! JSON.
+//! Container shims use a different protocol, because their connections also carry raw container output.
 #![forbid(unsafe_code)]
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -22,12 +21,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
-/// Size of the largest message, which has room for a million endpoints.
+/// Maximum message size in bytes, enough for one million endpoints.
 const MAX_MESSAGE_SIZE: u32 = 64 << 20;
-/// Most files of a message.
+/// Maximum number of file descriptors per message.
 pub const MAX_FDS: usize = 2;
 
-/// Connects to the process that listens at `path`. Reading and writing fail after `timeout`.
+/// Connects to the socket at `path` and sets `timeout` as the read and write timeout.
 pub fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(timeout))?;
@@ -35,7 +34,7 @@ pub fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// Listens at `path`, for root only. Replaces the socket of an earlier process.
+/// Binds a root-only socket at `path`, replacing any socket left by a previous process.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -46,7 +45,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Waits until the other process closes the connection, which it does at the latest when it ends.
+/// Blocks until the peer closes the connection or exits.
 pub fn wait_closed(stream: &mut UnixStream) {
     // This cannot fail for an open socket.
     let _ = stream.set_read_timeout(None);
@@ -58,7 +57,7 @@ pub fn wait_closed(stream: &mut UnixStream) {
     }
 }
 
-/// Sends a message with up to [`FILES_MAX`] files.
+/// Sends a message with up to [`MAX_FDS`] file descriptors.
 pub fn write(
     stream: &mut UnixStream,
     message: &impl Serialize,
@@ -77,7 +76,7 @@ pub fn write(
     stream.write_all(&body)
 }
 
-/// Receives a message with the files that came with it.
+/// Receives a message and its file descriptors.
 pub fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<(T, Vec<OwnedFd>)> {
     let mut length = [0; 4];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
@@ -114,15 +113,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
         let listener = listen(&path).unwrap();
-        // The socket of an earlier process is replaced.
+        // Binding again replaces the stale socket.
         drop(listener);
         let listener = listen(&path).unwrap();
         let mut client = connect(&path, Duration::from_secs(20)).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         let (mut reader, writer) = std::io::pipe().unwrap();
-        write(&mut client, &"take it", &[reader.as_fd(), writer.as_fd()]).unwrap();
+        write(&mut client, &"hello", &[reader.as_fd(), writer.as_fd()]).unwrap();
         let (message, fds) = read::<String>(&mut server).unwrap();
-        assert_eq!((message.as_str(), fds.len()), ("take it", 2));
+        assert_eq!((message.as_str(), fds.len()), ("hello", 2));
         drop(writer);
         std::fs::File::from(fds[1].try_clone().unwrap()).write_all(b"x").unwrap();
         drop(fds);

@@ -1,33 +1,33 @@
 "use strict";
-// Deploys a stack: first the plan is shown, then the same text can be deployed.
+// Stack deployment form. The Deploy button is enabled only after a successful dry run of the current input.
 
 const form = find("#deploy");
 if (form) {
-  const [file, text, plan] = ["[type=file]", "textarea", "#plan"].map((query) => find(query, form));
-  const deploy = find("[value=deploy]", form);
+  const [fileInput, editor, plan] = ["[type=file]", "textarea", "#plan"].map((selector) => find(selector, form));
+  const deployButton = find("[value=deploy]", form);
 
-  file.addEventListener("change", async () => {
-    const [chosen] = file.files;
-    if (!chosen) return;
-    text.value = await chosen.text();
-    const name = form.elements.stack;
-    if (!name.value) name.value = chosen.name.replace(/\..*$/, "").replace(/^(docker-)?compose$/, "");
-    deploy.disabled = true;
+  fileInput.addEventListener("change", async () => {
+    const [file] = fileInput.files;
+    if (!file) return;
+    editor.value = await file.text();
+    const nameInput = form.elements.stack;
+    if (!nameInput.value) nameInput.value = file.name.replace(/\..*$/, "").replace(/^(docker-)?compose$/, "");
+    deployButton.disabled = true;
   });
-  form.addEventListener("input", () => (deploy.disabled = true));
+  form.addEventListener("input", () => (deployButton.disabled = true));
 
-  // What is wrong with the file is told with its line, and the first such line is marked.
-  const tellPlaces = (said) => {
-    const place = /<stdin>:(\d+)(:\d+)?/g;
-    plan.textContent = said.replace(place, "line $1");
-    const [first] = said.matchAll(place);
+  // Displays the server output with source positions as line numbers, and selects the first reported line in the editor.
+  const showOutput = (output) => {
+    const positionPattern = /<stdin>:(\d+)(:\d+)?/g;
+    plan.textContent = output.replace(positionPattern, "line $1");
+    const [match] = output.matchAll(positionPattern);
     plan.scrollIntoView({ block: "nearest" });
-    if (!first) return;
-    const lines = text.value.split("\n");
-    const before = lines.slice(0, first[1] - 1).join("\n").length + (first[1] > 1);
-    text.focus({ preventScroll: true });
-    text.setSelectionRange(before, before + (lines[first[1] - 1] ?? "").length);
-    text.scrollTop = (text.scrollHeight * (first[1] - 5)) / lines.length;
+    if (!match) return;
+    const lines = editor.value.split("\n");
+    const offset = lines.slice(0, match[1] - 1).join("\n").length + (match[1] > 1);
+    editor.focus({ preventScroll: true });
+    editor.setSelectionRange(offset, offset + (lines[match[1] - 1] ?? "").length);
+    editor.scrollTop = (editor.scrollHeight * (match[1] - 5)) / lines.length;
   };
 
   form.addEventListener("submit", async (event) => {
@@ -39,13 +39,13 @@ if (form) {
     const buttons = findAll("button", form);
     buttons.forEach((button) => (button.disabled = true));
     plan.hidden = false;
-    plan.textContent = step === "deploy" ? "Deploying…" : "Trying it on a copy of the cluster…";
-    const [said, isDone] = await send("/deploy", [...fields].filter(([, value]) => typeof value === "string"));
-    tellPlaces(said);
-    plan.classList.toggle("bad", !isDone);
+    plan.textContent = step === "deploy" ? "Deploying…" : "Simulating the deployment…";
+    const [output, ok] = await postForm("/deploy", [...fields].filter(([, value]) => typeof value === "string"));
+    showOutput(output);
+    plan.classList.toggle("bad", !ok);
     buttons[0].disabled = false;
-    deploy.disabled = !isDone || step === "deploy";
-    // A button that was switched off has lost the keyboard, which would begin at the top of the page.
-    if (document.activeElement !== text) buttons[0].focus({ preventScroll: true });
+    deployButton.disabled = !ok || step === "deploy";
+    // Disabling a button removes its focus. Restore focus so that keyboard navigation does not restart at the top of the page.
+    if (document.activeElement !== editor) buttons[0].focus({ preventScroll: true });
   });
 }

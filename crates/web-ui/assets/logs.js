@@ -1,38 +1,38 @@
 "use strict";
-// Logs that follow. What a container writes is text, whatever it is.
+// Streaming log viewer. Container output is always rendered as plain text, never as HTML.
 
-const LINES = 5000;
-// Colours and cursor movements that programs write for terminals.
-const CODES = /\x1b(?:\[[0-9;?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
+const MAX_LINES = 5000;
+// ANSI escape sequences, such as colors and cursor movements.
+const ANSI_ESCAPES = /\x1b(?:\[[0-9;?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
 
 for (const panel of findAll("[data-log]")) {
-  const [text, search, follow] = [find("pre", panel), find("[type=search]", panel), find("[type=checkbox]", panel)];
-  let last = "";
+  const [output, search, follow] = [find("pre", panel), find("[type=search]", panel), find("[type=checkbox]", panel)];
+  let lastEventId = "";
   let source;
 
-  const nameOf = (task) => find(`a[href="/task/${CSS.escape(task)}"]`)?.textContent ?? "";
-  const fits = (line) => line.textContent.toLowerCase().includes(search.value.toLowerCase());
-  const down = () => follow.checked && (text.scrollTop = text.scrollHeight);
+  const taskName = (task) => find(`a[href="/task/${CSS.escape(task)}"]`)?.textContent ?? "";
+  const matchesSearch = (line) => line.textContent.toLowerCase().includes(search.value.toLowerCase());
+  const scrollToBottom = () => follow.checked && (output.scrollTop = output.scrollHeight);
 
-  const put = (line) => {
+  const appendLine = (line) => {
     const time = new Date(Number(BigInt(line.at) / 1000000n));
-    const clock = make("small", { title: time.toLocaleString() }, time.toLocaleTimeString([], { hour12: false }));
-    const name = panel.dataset.log.startsWith("task=") ? "" : nameOf(line.task);
-    const shown = make("div", line.is_error ? { class: "error" } : {},
-      clock, ...(name ? [make("b", {}, name)] : []), line.text.replace(CODES, ""));
-    shown.hidden = !fits(shown);
-    text.append(shown);
+    const timestamp = createElement("small", { title: time.toLocaleString() }, time.toLocaleTimeString([], { hour12: false }));
+    const name = panel.dataset.log.startsWith("task=") ? "" : taskName(line.task);
+    const row = createElement("div", line.is_error ? { class: "error" } : {},
+      timestamp, ...(name ? [createElement("b", {}, name)] : []), line.text.replace(ANSI_ESCAPES, ""));
+    row.hidden = !matchesSearch(row);
+    output.append(row);
   };
 
   const connect = () => {
-    source = new EventSource(`/log?${panel.dataset.log}&key=${pageKey()}${last ? `&after=${last}` : ""}`);
+    source = new EventSource(`/log?${panel.dataset.log}&key=${pageKey()}${lastEventId ? `&after=${lastEventId}` : ""}`);
     source.addEventListener("lines", (event) => {
       const { lines = [], gaps = [] } = JSON.parse(event.data);
-      lines.forEach(put);
-      for (const gap of gaps) text.append(make("div", { class: "gap" }, `Not everything can be read: ${gap}`));
-      if (lines.length) last = event.lastEventId;
-      while (text.childElementCount > LINES) text.firstChild.remove();
-      down();
+      lines.forEach(appendLine);
+      for (const gap of gaps) output.append(createElement("div", { class: "gap" }, `Some logs are unavailable: ${gap}`));
+      if (lines.length) lastEventId = event.lastEventId;
+      while (output.childElementCount > MAX_LINES) output.firstChild.remove();
+      scrollToBottom();
     });
     source.addEventListener("end", () => source.close());
     source.onerror = () => {
@@ -42,11 +42,11 @@ for (const panel of findAll("[data-log]")) {
 
   connect();
   search.addEventListener("input", () => {
-    for (const line of text.children) line.hidden = !fits(line);
-    down();
+    for (const line of output.children) line.hidden = !matchesSearch(line);
+    scrollToBottom();
   });
-  follow.addEventListener("change", down);
-  text.addEventListener("wheel", (event) => {
+  follow.addEventListener("change", scrollToBottom);
+  output.addEventListener("wheel", (event) => {
     if (event.deltaY < 0) follow.checked = false;
   }, { passive: true });
   document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));

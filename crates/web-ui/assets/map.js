@@ -1,25 +1,25 @@
 "use strict";
-// What only maps and lists have: a filter, what a block tells when it is touched, and tasks that are seen to move.
+// Filtering, task tooltips and rescheduling animations for the map and list views.
 
 const filter = find("#filter");
-const tip = find("#tip");
+const tooltip = find("#tip");
 
-// The filter stands in the address, so that a link leads to the same.
+// Filtering. The filter is stored in the URL so that links preserve it.
 
-function sift() {
-  const wanted = filter.value.trim().toLowerCase();
-  const fits = (text) => !wanted || text.toLowerCase().includes(wanted);
-  for (const block of findAll(".map .t[data-s]")) block.classList.toggle("dim", !fits(block.dataset.s));
-  for (const row of findAll("tr[data-s]")) row.hidden = !fits(row.dataset.s);
+function applyFilter() {
+  const query = filter.value.trim().toLowerCase();
+  const matchesFilter = (text) => !query || text.toLowerCase().includes(query);
+  for (const block of findAll(".map .t[data-s]")) block.classList.toggle("dimmed", !matchesFilter(block.dataset.s));
+  for (const row of findAll("tr[data-s]")) row.hidden = !matchesFilter(row.dataset.s);
   for (const stack of findAll("section.stack")) stack.hidden = !find("tr[data-s]:not([hidden])", stack);
-  for (const line of findAll(".events p")) line.hidden = !fits(line.textContent);
+  for (const line of findAll(".events p")) line.hidden = !matchesFilter(line.textContent);
 }
 
 filter.value = new URLSearchParams(location.search).get("q") ?? "";
 filter.addEventListener("input", () => {
-  const query = filter.value ? `?${new URLSearchParams({ q: filter.value })}` : "";
-  history.replaceState(null, "", location.pathname + query);
-  sift();
+  const search = filter.value ? `?${new URLSearchParams({ q: filter.value })}` : "";
+  history.replaceState(null, "", location.pathname + search);
+  applyFilter();
 });
 document.addEventListener("keydown", (event) => {
   const isTyping = event.target.matches("input, textarea");
@@ -27,67 +27,67 @@ document.addEventListener("keydown", (event) => {
     event.preventDefault();
     filter.focus();
   }
-  if (event.key === "Escape") point(null);
+  if (event.key === "Escape") showTooltip(null);
 });
 
-// What a block tells. All blocks of its service are marked with it.
+// Tooltips. Selecting a task block also highlights all blocks of the same service.
 
-let pointed = null;
+let activeBlock = null;
 
-function point(block, isTouched = false) {
-  if (block === pointed) return;
-  pointed = block;
-  for (const other of findAll(".map .t")) {
-    other.classList.toggle("lit", block !== null && other.dataset.s === block.dataset.s);
+function showTooltip(block, isTouch = false) {
+  if (block === activeBlock) return;
+  activeBlock = block;
+  for (const candidate of findAll(".map .t")) {
+    candidate.classList.toggle("highlighted", block !== null && candidate.dataset.s === block.dataset.s);
   }
-  tip.hidden = !block;
+  tooltip.hidden = !block;
   if (!block) return;
-  const { slot, image, at, why } = block.dataset;
+  const { slot, image, at: timestamp, why: reason } = block.dataset;
   const state = block.getAttribute("aria-label").split(", ").pop();
   const node = find("h2 a", block.closest(".node") ?? document.createElement("p"));
-  const since = at ? ` for ${age(Math.floor(Date.now() / 1000) - at)}` : "";
-  const lines = [make("b", {}, slot), `${state}${since}${node ? ` on ${node.textContent}` : ""}`, image, why];
-  tip.replaceChildren(...lines.filter(Boolean).map((line) => make("p", {}, line)));
-  if (isTouched) tip.append(make("a", { href: block.getAttribute("href") }, "Open"));
-  const place = block.getBoundingClientRect();
-  const left = Math.min(place.left, innerWidth - tip.offsetWidth - 8);
-  const isLow = place.bottom + tip.offsetHeight + 12 > innerHeight;
-  tip.style.left = `${Math.max(8, left) + scrollX}px`;
-  tip.style.top = `${(isLow ? place.top - tip.offsetHeight - 6 : place.bottom + 6) + scrollY}px`;
+  const duration = timestamp ? ` for ${formatAge(Math.floor(Date.now() / 1000) - timestamp)}` : "";
+  const lines = [createElement("b", {}, slot), `${state}${duration}${node ? ` on ${node.textContent}` : ""}`, image, reason];
+  tooltip.replaceChildren(...lines.filter(Boolean).map((line) => createElement("p", {}, line)));
+  if (isTouch) tooltip.append(createElement("a", { href: block.getAttribute("href") }, "Open"));
+  const rect = block.getBoundingClientRect();
+  const left = Math.min(rect.left, innerWidth - tooltip.offsetWidth - 8);
+  const overflowsBottom = rect.bottom + tooltip.offsetHeight + 12 > innerHeight;
+  tooltip.style.left = `${Math.max(8, left) + scrollX}px`;
+  tooltip.style.top = `${(overflowsBottom ? rect.top - tooltip.offsetHeight - 6 : rect.bottom + 6) + scrollY}px`;
 }
 
-const blockOf = (event) => event.target.closest?.(".t[data-slot]") ?? null;
+const targetBlock = (event) => event.target.closest?.(".t[data-slot]") ?? null;
 document.addEventListener("pointerover", (event) => {
-  if (event.pointerType === "mouse" && !event.target.closest?.("#tip")) point(blockOf(event));
+  if (event.pointerType === "mouse" && !event.target.closest?.("#tip")) showTooltip(targetBlock(event));
 });
-document.addEventListener("focusin", (event) => point(blockOf(event)));
-// A finger cannot point before it touches: the first touch tells, and then there is a link.
+document.addEventListener("focusin", (event) => showTooltip(targetBlock(event)));
+// Touch screens have no hover state, so a tap opens the tooltip, which includes a link to the task.
 document.addEventListener("click", (event) => {
-  const block = blockOf(event);
+  const block = targetBlock(event);
   if (event.pointerType !== "touch") return;
   if (block) event.preventDefault();
   if (block || !event.target.closest("#tip")) {
-    pointed = null;
-    point(block, true);
+    activeBlock = null;
+    showTooltip(block, true);
   }
 });
 
-// A task that takes the place of another one elsewhere comes from there.
+// Animations. A replacement task slides in from the position of the previous task in its slot.
 
-const isStill = matchMedia("(prefers-reduced-motion: reduce)");
-let places = new Map();
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+let previousRects = new Map();
 
 document.addEventListener("before-change", () => {
-  places = new Map(findAll(".map .t[data-slot]").map((block) => [block, block.getBoundingClientRect()]));
+  previousRects = new Map(findAll(".map .t[data-slot]").map((block) => [block, block.getBoundingClientRect()]));
 });
 document.addEventListener("after-change", () => {
-  sift();
-  if (pointed && !pointed.isConnected) point(null);
-  if (isStill.matches || document.hidden) return;
-  const former = new Map([...places].map(([block, place]) => [block.dataset.slot, place]));
+  applyFilter();
+  if (activeBlock && !activeBlock.isConnected) showTooltip(null);
+  if (reducedMotion.matches || document.hidden) return;
+  const rectsBySlot = new Map([...previousRects].map(([block, rect]) => [block.dataset.slot, rect]));
   for (const block of findAll(".map .t[data-slot]")) {
-    if (places.has(block)) continue;
-    const from = former.get(block.dataset.slot);
+    if (previousRects.has(block)) continue;
+    const from = rectsBySlot.get(block.dataset.slot);
     const to = block.getBoundingClientRect();
     const start = from
       ? { transform: `translate(${from.left - to.left}px, ${from.top - to.top}px)` }
@@ -96,4 +96,4 @@ document.addEventListener("after-change", () => {
   }
 });
 
-sift();
+applyFilter();

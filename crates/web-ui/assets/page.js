@@ -1,148 +1,148 @@
 "use strict";
-// Keeps a page as the cluster is. The server makes the HTML; this puts it in the place of what has changed, tells how old it is,
-// and asks before anything is done.
+// Shared web UI script. Patches server-rendered HTML into the page as the cluster changes, reports stale data, and shows
+// confirmation dialogs for actions.
 
-const find = (query, from = document) => from.querySelector(query);
-const findAll = (query, from = document) => [...from.querySelectorAll(query)];
+const find = (selector, root = document) => root.querySelector(selector);
+const findAll = (selector, root = document) => [...root.querySelectorAll(selector)];
 
-// Makes an element. What is in it is always text, unless it is an element itself.
-function make(name, attributes = {}, ...inside) {
+// Creates an element. String children are inserted as text and never parsed as HTML.
+function createElement(name, attributes = {}, ...children) {
   const element = document.createElement(name);
   for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
-  element.append(...inside);
+  element.append(...children);
   return element;
 }
 
-// The session's page key, stored by login.js. The server requires it for everything but page loads.
+// The session's page key, stored by login.js. The server requires it for all requests except page loads.
 const pageKey = () => localStorage.getItem("key") ?? "";
 
-// Times. The words are those of `age` in view/words.rs.
+// Relative timestamps. The format must match the server-side age formatting.
 
-function age(seconds) {
-  const passed = Math.abs(seconds);
-  const words = passed < 60 ? `${passed} s`
-    : passed < 3600 ? `${Math.floor(passed / 60)} min`
-    : passed < 172800 ? `${Math.floor(passed / 3600)} h`
-    : `${Math.floor(passed / 86400)} d`;
-  return seconds < 0 ? `in ${words}` : words;
+function formatAge(seconds) {
+  const elapsed = Math.abs(seconds);
+  const text = elapsed < 60 ? `${elapsed} s`
+    : elapsed < 3600 ? `${Math.floor(elapsed / 60)} min`
+    : elapsed < 172800 ? `${Math.floor(elapsed / 3600)} h`
+    : `${Math.floor(elapsed / 86400)} d`;
+  return seconds < 0 ? `in ${text}` : text;
 }
 
-function tellTimes(from = document) {
-  for (const time of findAll("time[datetime]", from)) {
-    const at = Date.parse(time.dateTime);
-    const words = age(Math.floor((Date.now() - at) / 1000));
-    if (time.textContent !== words) time.textContent = words;
-    if (!time.title) time.title = new Date(at).toLocaleString();
+function updateTimestamps(root = document) {
+  for (const time of findAll("time[datetime]", root)) {
+    const timestamp = Date.parse(time.dateTime);
+    const text = formatAge(Math.floor((Date.now() - timestamp) / 1000));
+    if (time.textContent !== text) time.textContent = text;
+    if (!time.title) time.title = new Date(timestamp).toLocaleString();
   }
 }
-setInterval(tellTimes, 1000);
+setInterval(updateTimestamps, 1000);
 
-// Parts of pages. An element that stays keeps its identity, so that focus, selection and motion survive.
+// DOM patching. Existing elements are reused to preserve focus, selection and running animations.
 
-function parse(html) {
+function parseHtml(html) {
   const template = document.createElement("template");
   template.innerHTML = html;
   return template.content;
 }
 
-const keyOf = (node) => (node.nodeType === 1 ? node.id || node.getAttribute("href") || "" : "");
+const nodeKey = (node) => (node.nodeType === 1 ? node.id || node.getAttribute("href") || "" : "");
 
-function become(old, next) {
-  for (const { name } of [...old.attributes]) {
-    const isUsers = name === "open" && old.nodeName === "DETAILS";
-    if (!next.hasAttribute(name) && !isUsers) old.removeAttribute(name);
+function patchElement(current, updated) {
+  for (const { name } of [...current.attributes]) {
+    const isUserState = name === "open" && current.nodeName === "DETAILS";
+    if (!updated.hasAttribute(name) && !isUserState) current.removeAttribute(name);
   }
-  for (const { name, value } of next.attributes) {
-    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  for (const { name, value } of updated.attributes) {
+    if (current.getAttribute(name) !== value) current.setAttribute(name, value);
   }
-  fill(old, next);
+  patchChildren(current, updated);
 }
 
-// Of elements that are as they were, one after the other, the server names only the first, and how many they are.
-function keep(parent, first, count, at, known) {
-  for (let one = first, left = count; one && left > 0; left--) {
-    const next = one.nextSibling;
-    known.delete(keyOf(one));
-    if (one === at) at = next;
-    else parent.insertBefore(one, at);
-    one = next;
+// Retains a run of unchanged siblings, which the server encodes as the first element and a count. Returns the new cursor.
+function retainUnchanged(parent, first, count, cursor, childrenByKey) {
+  for (let node = first, remaining = count; node && remaining > 0; remaining--) {
+    const next = node.nextSibling;
+    childrenByKey.delete(nodeKey(node));
+    if (node === cursor) cursor = next;
+    else parent.insertBefore(node, cursor);
+    node = next;
   }
-  return at;
+  return cursor;
 }
 
-function fill(old, next) {
-  const known = new Map([...old.children].filter(keyOf).map((child) => [keyOf(child), child]));
-  let at = old.firstChild;
-  for (const child of [...next.childNodes]) {
-    const key = keyOf(child);
-    const here = at && !keyOf(at) ? at : null;
-    const same = key ? known.get(key) : here;
-    if (same?.nodeName !== child.nodeName) {
-      old.insertBefore(child, at);
+function patchChildren(current, updated) {
+  const childrenByKey = new Map([...current.children].filter(nodeKey).map((child) => [nodeKey(child), child]));
+  let cursor = current.firstChild;
+  for (const child of [...updated.childNodes]) {
+    const key = nodeKey(child);
+    const unkeyed = cursor && !nodeKey(cursor) ? cursor : null;
+    const existing = key ? childrenByKey.get(key) : unkeyed;
+    if (existing?.nodeName !== child.nodeName) {
+      current.insertBefore(child, cursor);
       continue;
     }
     if (child.dataset?.same) {
-      at = keep(old, same, child.dataset.same, at, known);
+      cursor = retainUnchanged(current, existing, child.dataset.same, cursor, childrenByKey);
       continue;
     }
-    known.delete(key);
-    if (same === at) at = at.nextSibling;
-    else old.insertBefore(same, at);
-    if (same.nodeType === 1) become(same, child);
-    else if (same.data !== child.data) same.data = child.data;
+    childrenByKey.delete(key);
+    if (existing === cursor) cursor = cursor.nextSibling;
+    else current.insertBefore(existing, cursor);
+    if (existing.nodeType === 1) patchElement(existing, child);
+    else if (existing.data !== child.data) existing.data = child.data;
   }
-  while (at) {
-    const rest = at.nextSibling;
-    at.remove();
-    at = rest;
+  while (cursor) {
+    const next = cursor.nextSibling;
+    cursor.remove();
+    cursor = next;
   }
 }
 
 const live = find("#live");
-const tell = (name) => document.dispatchEvent(new Event(name));
+const emit = (name) => document.dispatchEvent(new Event(name));
 
-function show(change) {
-  tell("before-change");
+function applyChange(change) {
+  emit("before-change");
   for (const { id, html } of change.parts) {
-    const next = parse(html).firstElementChild;
-    const old = document.getElementById(id);
-    if (old) become(old, next);
-    else live.append(next);
+    const updated = parseHtml(html).firstElementChild;
+    const current = document.getElementById(id);
+    if (current) patchElement(current, updated);
+    else live.append(updated);
   }
   if (change.order) {
-    let at = live.firstChild;
+    let cursor = live.firstChild;
     for (const id of change.order) {
       const part = document.getElementById(id);
-      if (part === at) at = at.nextSibling;
-      else if (part) live.insertBefore(part, at);
+      if (part === cursor) cursor = cursor.nextSibling;
+      else if (part) live.insertBefore(part, cursor);
     }
-    while (at) {
-      const rest = at.nextSibling;
-      at.remove();
-      at = rest;
+    while (cursor) {
+      const next = cursor.nextSibling;
+      cursor.remove();
+      cursor = next;
     }
   }
   if (change.class !== undefined) live.className = change.class;
-  tellTimes(live);
-  tell("after-change");
+  updateTimestamps(live);
+  emit("after-change");
 }
 
-// How old a page is. The server says it each second; what it does not confirm for two seconds is called old.
+// Staleness. The server reports the age of its data every second. Data is stale after two seconds without confirmation.
 
-const OLD = 2000;
-let trueAt = 0;
-let why = "";
+const STALE_AFTER_MS = 2000;
+let lastSyncTime = 0;
+let staleReason = "";
 
-function tellAge() {
-  const passed = performance.now() - trueAt;
-  const isOld = passed > OLD;
-  document.body.classList.toggle("old", isOld);
-  find("#fresh").hidden = isOld;
-  const old = find("#old");
-  old.hidden = !isOld;
-  if (!isOld) return;
-  const since = Number.isFinite(passed) ? `is ${age(Math.floor(passed / 1000))} old` : "may be old";
-  old.textContent = `What you see ${since}${why ? `: ${why}` : ""}. It goes on as soon as a manager answers.`;
+function updateStaleBanner() {
+  const elapsed = performance.now() - lastSyncTime;
+  const isStale = elapsed > STALE_AFTER_MS;
+  document.body.classList.toggle("stale", isStale);
+  find("#fresh").hidden = isStale;
+  const banner = find("#old");
+  banner.hidden = !isStale;
+  if (!isStale) return;
+  const age = Number.isFinite(elapsed) ? `is ${formatAge(Math.floor(elapsed / 1000))} old` : "may be out of date";
+  banner.textContent = `This data ${age}${staleReason ? `: ${staleReason}` : ""}. Updates will resume when a manager responds.`;
 }
 
 let source;
@@ -152,151 +152,151 @@ function connect() {
   const { page, state } = live.dataset;
   source = new EventSource(`/live?${new URLSearchParams({ page, state })}`);
   source.addEventListener("parts", (event) => {
-    show(JSON.parse(event.data));
+    applyChange(JSON.parse(event.data));
     live.dataset.state = event.lastEventId;
   });
   source.addEventListener("beat", (event) => {
-    const beat = JSON.parse(event.data);
-    trueAt = beat.age === null ? -Infinity : performance.now() - beat.age;
-    why = beat.why;
-    tellAge();
+    const heartbeat = JSON.parse(event.data);
+    lastSyncTime = heartbeat.age === null ? -Infinity : performance.now() - heartbeat.age;
+    staleReason = heartbeat.why;
+    updateStaleBanner();
   });
-  source.addEventListener("again", begin);
+  source.addEventListener("again", resync);
   source.onerror = () => {
-    // While it is not closed, the browser tries again by itself.
-    if (source.readyState === EventSource.CLOSED) setTimeout(begin, 1000);
+    // The browser reconnects automatically unless the stream is closed.
+    if (source.readyState === EventSource.CLOSED) setTimeout(resync, 1000);
   };
 }
 
-// Loads the page anew, without losing what the user has open.
-async function begin() {
+// Refetches the page and patches the DOM, preserving UI state such as expanded sections.
+async function resync() {
   source.close();
   try {
-    const answer = await fetch(location.href);
-    if (answer.status === 401) return location.reload();
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    tell("before-change");
-    become(live, find("#live", page));
-    tellTimes(live);
-    tell("after-change");
+    const response = await fetch(location.href);
+    if (response.status === 401) return location.reload();
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    emit("before-change");
+    patchElement(live, find("#live", page));
+    updateTimestamps(live);
+    emit("after-change");
     connect();
   } catch {
-    setTimeout(begin, 1000);
+    setTimeout(resync, 1000);
   }
 }
 
 if (live) {
   connect();
-  setInterval(tellAge, 250);
-  // A page that nobody sees costs nothing, and browsers allow few connections to one server.
+  setInterval(updateStaleBanner, 250);
+  // Disconnect hidden tabs to save resources and because browsers limit the number of connections per server.
   document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
 }
 
-// Parts that are asked for by themselves.
+// Panels loaded by separate requests.
 
-async function load(panel) {
+async function loadPanel(panel) {
   let text;
   try {
-    const answer = await fetch(panel.dataset.load, { headers: { "x-swarm-page": pageKey() } });
-    text = await answer.text();
-    if (answer.ok) {
-      fill(panel, parse(text));
-      tellTimes(panel);
-      panel.classList.remove("old");
+    const response = await fetch(panel.dataset.load, { headers: { "x-swarm-page": pageKey() } });
+    text = await response.text();
+    if (response.ok) {
+      patchChildren(panel, parseHtml(text));
+      updateTimestamps(panel);
+      panel.classList.remove("stale");
       return;
     }
   } catch {
-    text = "nobody answers";
+    text = "no response from the server";
   }
-  panel.classList.add("old");
-  if (!panel.firstElementChild) panel.replaceChildren(make("p", { class: "soft" }, text));
+  panel.classList.add("stale");
+  if (!panel.firstElementChild) panel.replaceChildren(createElement("p", { class: "soft" }, text));
 }
 
 for (const panel of findAll("[data-load]")) {
-  load(panel);
-  const { every, afterChange } = panel.dataset;
-  if (every) setInterval(() => document.hidden || load(panel), every * 1000);
-  let soon;
+  loadPanel(panel);
+  const { every: intervalSeconds, afterChange } = panel.dataset;
+  if (intervalSeconds) setInterval(() => document.hidden || loadPanel(panel), intervalSeconds * 1000);
+  let debounceTimer;
   if (afterChange !== undefined) {
     document.addEventListener("after-change", () => {
-      clearTimeout(soon);
-      soon = setTimeout(load, 500, panel);
+      clearTimeout(debounceTimer);
+      debounceTimer = setTimeout(loadPanel, 500, panel);
     });
   }
 }
 
-// Questions before something is done.
+// Confirmation dialogs.
 
-const QUESTIONS = {
-  scale: (name) => [`Scale ${name}`, "How many tasks is it to have?", "Scale"],
-  restart: (name) => [`Restart ${name}`, "Its tasks are replaced, as its settings for updates say.", "Restart"],
+const CONFIRMATIONS = {
+  scale: (name) => [`Scale ${name}`, "Enter the desired number of tasks.", "Scale"],
+  restart: (name) => [`Restart ${name}`, "All tasks will be replaced according to the service's update configuration.", "Restart"],
   rollback: (name, value) => [
-    `Roll ${name} back`,
-    value ? `It gets the settings of version ${value}.` : "It gets the settings that it had before the last change.",
+    `Roll back ${name}`,
+    value ? `The service will revert to version ${value}.` : "The service will revert to its previous configuration.",
     "Roll back",
   ],
-  remove: (name) => [`Remove ${name}`, "Its tasks stop, and its settings are lost. Its volumes stay.", "Remove"],
-  active: (name) => [`Activate ${name}`, "It takes tasks again.", "Activate"],
-  pause: (name) => [`Pause ${name}`, "It keeps its tasks and takes no new ones.", "Pause"],
-  drain: (name) => [`Drain ${name}`, "Its tasks move to other nodes, and it takes no new ones.", "Drain"],
+  remove: (name) => [`Remove ${name}`, "The service will be deleted and its tasks stopped. Volumes are preserved.", "Remove"],
+  active: (name) => [`Activate ${name}`, "The node will accept new tasks again.", "Activate"],
+  pause: (name) => [`Pause ${name}`, "Existing tasks will keep running, but the node will not accept new tasks.", "Pause"],
+  drain: (name) => [`Drain ${name}`, "Existing tasks will move to other nodes, and the node will not accept new tasks.", "Drain"],
 };
 
-function say(text, isError) {
-  const said = find("#said");
-  said.textContent = text;
-  said.classList.toggle("bad", isError);
-  said.hidden = false;
-  clearTimeout(say.timer);
-  say.timer = setTimeout(() => (said.hidden = true), isError ? 15000 : 4000);
+function showToast(text, isError) {
+  const toast = find("#said");
+  toast.textContent = text;
+  toast.classList.toggle("bad", isError);
+  toast.hidden = false;
+  clearTimeout(showToast.timer);
+  showToast.timer = setTimeout(() => (toast.hidden = true), isError ? 15000 : 4000);
 }
 
-// Sends a form as only pages of this server can. Whoever asks shows the answer.
-async function send(path, fields) {
+// Posts a form, authenticated with the page key. Returns `[body, ok]` for the caller to display.
+async function postForm(path, fields) {
   const headers = { "x-swarm-page": pageKey() };
   try {
-    const answer = await fetch(path, { method: "POST", headers, body: new URLSearchParams(fields) });
-    return [await answer.text(), answer.ok];
+    const response = await fetch(path, { method: "POST", headers, body: new URLSearchParams(fields) });
+    return [await response.text(), response.ok];
   } catch {
-    return ["nobody answers: it was not done, or nobody knows", false];
+    return ["no response from the server: the operation may or may not have completed", false];
   }
 }
 
-function ask(button) {
+function confirmAction(button) {
   const { ask: action, value = "" } = button.dataset;
-  const { of, name = of } = button.closest("[data-of]").dataset;
-  const [title, text, verb] = QUESTIONS[action](name, value);
-  const number = make("input", { type: "number", min: 0, value, "aria-label": "Number of tasks" });
-  const dialog = make("dialog", { "aria-labelledby": "ask-title" },
-    make("form", { method: "dialog" },
-      make("h2", { id: "ask-title" }, title),
-      make("p", {}, text),
-      ...(action === "scale" ? [number] : []),
-      make("div", { class: "actions" },
-        make("button", { value: "yes", class: action === "remove" ? "bad" : "main" }, verb),
-        // Whoever only presses Enter removes nothing.
-        make("button", { value: "no", formnovalidate: "", ...(action === "remove" && { autofocus: "" }) }, "Cancel"))));
+  const { of: id, name = id } = button.closest("[data-of]").dataset;
+  const [title, text, confirmLabel] = CONFIRMATIONS[action](name, value);
+  const replicasInput = createElement("input", { type: "number", min: 0, value, "aria-label": "Number of tasks" });
+  const dialog = createElement("dialog", { "aria-labelledby": "confirm-title" },
+    createElement("form", { method: "dialog" },
+      createElement("h2", { id: "confirm-title" }, title),
+      createElement("p", {}, text),
+      ...(action === "scale" ? [replicasInput] : []),
+      createElement("div", { class: "actions" },
+        createElement("button", { value: "yes", class: action === "remove" ? "bad" : "main" }, confirmLabel),
+        // Focus Cancel by default so that pressing Enter does not remove the service.
+        createElement("button", { value: "no", formnovalidate: "", ...(action === "remove" && { autofocus: "" }) }, "Cancel"))));
   document.body.append(dialog);
   dialog.addEventListener("close", async () => {
     dialog.remove();
     button.focus();
     if (dialog.returnValue !== "yes") return;
     const kind = ["active", "pause", "drain"].includes(action) ? "node" : "service";
-    const path = `/${kind}/${encodeURIComponent(of)}/${action}`;
-    const [said, isDone] = await send(path, { value: action === "scale" ? number.value : value });
-    say(said, !isDone);
+    const path = `/${kind}/${encodeURIComponent(id)}/${action}`;
+    const [message, ok] = await postForm(path, { value: action === "scale" ? replicasInput.value : value });
+    showToast(message, !ok);
   });
   dialog.showModal();
-  if (action === "scale") number.select();
+  if (action === "scale") replicasInput.select();
 }
 
 document.addEventListener("click", (event) => {
   const button = event.target.closest("[data-ask]");
-  if (button) ask(button);
+  if (button) confirmAction(button);
 });
 
 find("#logout").addEventListener("click", async () => {
-  const [message, isDone] = await send("/logout", {});
-  if (!isDone) return say(message, true);
+  const [message, ok] = await postForm("/logout", {});
+  if (!ok) return showToast(message, true);
   localStorage.removeItem("key");
   location.assign("/login");
 });
@@ -309,4 +309,4 @@ find("#theme").addEventListener("click", () => {
   document.cookie = `theme=${root.dataset.theme}; path=/; max-age=31536000; samesite=strict`;
 });
 
-tellTimes();
+updateTimestamps();

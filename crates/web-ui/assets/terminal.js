@@ -1,37 +1,37 @@
 "use strict";
-// A shell in the container of a task.
+// Interactive shell in a task's container.
 
 const panel = find("#terminal");
-const [button, note, screen] = ["[data-open]", "p", ".screen"].map((query) => find(query, panel));
+const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => find(selector, panel));
 
 function open() {
   const style = getComputedStyle(document.documentElement);
-  const colour = (name) => style.getPropertyValue(name).trim();
+  const color = (name) => style.getPropertyValue(name).trim();
   const terminal = new Terminal({
     fontFamily: "ui-monospace, 'DejaVu Sans Mono', Menlo, Consolas, monospace",
     fontSize: 13,
-    theme: { background: colour("--screen"), foreground: colour("--on-screen"), cursor: colour("--on-screen") },
+    theme: { background: color("--terminal-bg"), foreground: color("--terminal-text"), cursor: color("--terminal-text") },
   });
-  const fit = new FitAddon.FitAddon();
-  terminal.loadAddon(fit);
+  const fitAddon = new FitAddon.FitAddon();
+  terminal.loadAddon(fitAddon);
   button.hidden = true;
-  note.hidden = false;
-  note.textContent = "Alt+Q leaves the terminal, which goes on.";
+  statusMessage.hidden = false;
+  statusMessage.textContent = "Press Alt+Q to move focus out of the terminal. The session remains open.";
   screen.hidden = false;
   terminal.open(screen);
   const scheme = location.protocol === "https:" ? "wss" : "ws";
   const socket = new WebSocket(`${scheme}://${location.host}/terminal/${panel.dataset.task}?key=${pageKey()}`);
   socket.binaryType = "arraybuffer";
-  const keys = new TextEncoder();
-  const size = () => socket.readyState === WebSocket.OPEN && socket.send(`${terminal.cols} ${terminal.rows}`);
+  const encoder = new TextEncoder();
+  const sendSize = () => socket.readyState === WebSocket.OPEN && socket.send(`${terminal.cols} ${terminal.rows}`);
   socket.onopen = () => {
-    fit.fit();
-    size();
+    fitAddon.fit();
+    sendSize();
     terminal.focus();
   };
   socket.onmessage = (event) => terminal.write(new Uint8Array(event.data));
-  terminal.onData((typed) => socket.readyState === WebSocket.OPEN && socket.send(keys.encode(typed)));
-  terminal.onResize(size);
+  terminal.onData((input) => socket.readyState === WebSocket.OPEN && socket.send(encoder.encode(input)));
+  terminal.onResize(sendSize);
   terminal.attachCustomKeyEventHandler((event) => {
     if (event.altKey && event.code === "KeyQ") {
       terminal.blur();
@@ -40,14 +40,14 @@ function open() {
     }
     return true;
   });
-  const watch = new ResizeObserver(() => fit.fit());
-  watch.observe(screen);
+  const observer = new ResizeObserver(() => fitAddon.fit());
+  observer.observe(screen);
   socket.onclose = (event) => {
-    watch.disconnect();
+    observer.disconnect();
     terminal.dispose();
     screen.hidden = true;
     button.hidden = false;
-    note.textContent = event.reason || "The connection was lost.";
+    statusMessage.textContent = event.reason || "Connection lost.";
     button.focus();
   };
 }

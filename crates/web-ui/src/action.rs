@@ -1,4 +1,4 @@
-//! What users change by the page: calls of the control service, as `swarmctl` makes them.
+//! Service and node operations of the web UI. They use the same control API calls as `swarmctl`.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::{
@@ -8,42 +8,42 @@ use swarm_api::{
 use swarm_client::{CallError, Client, call};
 use tonic::{Code, Status};
 
-/// Attempts at a change that others overtake.
+/// Maximum number of attempts for an update that conflicts with concurrent changes.
 const MAX_ATTEMPTS: u32 = 10;
 
-/// Something that is done with a service.
+/// An operation on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceAction {
     Scale(u64),
     Restart,
-    /// To the version of this number, or to the one before for 0.
+    /// Rolls back to the specified version, or to the previous version if 0.
     Rollback(u64),
     Remove,
 }
 
 impl ServiceAction {
-    /// The action of this name, with what its form says.
+    /// Parses an action from its name and form value.
     pub fn parse(name: &str, value: &str) -> Result<Self, String> {
         let number = |expected: &str| {
             let number: Result<u64, _> = value.trim().parse();
-            number.map_err(|_| format!("want {expected}, not \"{value}\""))
+            number.map_err(|_| format!("invalid value \"{value}\": expected {expected}"))
         };
         match name {
-            "scale" => Ok(Self::Scale(number("a number of tasks")?)),
+            "scale" => Ok(Self::Scale(number("a replica count")?)),
             "restart" => Ok(Self::Restart),
             "rollback" if value.is_empty() => Ok(Self::Rollback(0)),
-            "rollback" => Ok(Self::Rollback(number("a version")?)),
+            "rollback" => Ok(Self::Rollback(number("a version number")?)),
             "remove" => Ok(Self::Remove),
-            _ => Err(format!("there is no action \"{name}\"")),
+            _ => Err(format!("unknown action \"{name}\"")),
         }
     }
 
-    /// Does it, and says what was done.
+    /// Executes the action and returns a status message.
     pub async fn execute(self, client: &Client, name: &str) -> Result<String, CallError> {
         match self {
             Self::Scale(replicas) => {
                 update_spec(client, name, |spec| scale(spec, replicas)).await?;
-                Ok(format!("{name} is scaled to {replicas}"))
+                Ok(format!("Scaled {name} to {replicas}"))
             }
             Self::Restart => {
                 let restart = |spec: &mut ServiceSpec| {
@@ -51,7 +51,7 @@ impl ServiceAction {
                     Ok(())
                 };
                 update_spec(client, name, restart).await?;
-                Ok(format!("{name} is being restarted"))
+                Ok(format!("Restarting {name}"))
             }
             Self::Rollback(version) => {
                 update(client, name, |_, request| {
@@ -59,11 +59,11 @@ impl ServiceAction {
                     Ok(())
                 })
                 .await?;
-                Ok(format!("{name} is being rolled back"))
+                Ok(format!("Rolling back {name}"))
             }
             Self::Remove => {
                 call!(client, remove_service, RemoveServiceRequest { service: name.to_owned() })?;
-                Ok(format!("{name} is removed"))
+                Ok(format!("Removed {name}"))
             }
         }
     }
@@ -93,7 +93,7 @@ async fn update_spec(
     .await
 }
 
-/// Changes a service as it is now, again if somebody else has changed it meanwhile.
+/// Updates a service based on its current version, and retries on a version conflict.
 async fn update(
     client: &Client,
     name: &str,
@@ -116,18 +116,18 @@ async fn update(
     }
 }
 
-/// Sets whether a node takes tasks, and says so.
+/// Sets a node's availability and returns a status message.
 pub async fn set_availability(
     client: &Client,
     node_id: &str,
     action: &str,
 ) -> Result<String, CallError> {
     let (availability, outcome) = match action {
-        "active" => (NodeAvailability::Active, "takes tasks again"),
-        "pause" => (NodeAvailability::Pause, "takes no new tasks"),
-        "drain" => (NodeAvailability::Drain, "is being drained"),
+        "active" => (NodeAvailability::Active, "is now active"),
+        "pause" => (NodeAvailability::Pause, "is now paused"),
+        "drain" => (NodeAvailability::Drain, "is draining"),
         _ => {
-            let status = Status::invalid_argument(format!("there is no action \"{action}\""));
+            let status = Status::invalid_argument(format!("unknown action \"{action}\""));
             return Err(CallError::Rejected(status));
         }
     };
@@ -149,7 +149,7 @@ pub async fn set_availability(
     }
 }
 
-/// Whether the object was changed by somebody else since it was read.
+/// Returns whether the update failed because the object was modified after it was read.
 fn is_conflict(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(status) if status.code() == Code::Aborted)
 }

@@ -1,16 +1,16 @@
-//! Files that pages need, as they are in the program. Their addresses change with their content, so browsers keep them.
+//! Static assets embedded in the binary. URLs include a content hash, so browsers can cache them indefinitely.
 
 use std::sync::LazyLock;
 
 use swarm_api::id::stable_hash;
 
-/// A file that is served.
+/// An embedded static file.
 #[derive(Debug)]
 pub struct Asset {
     pub name: &'static str,
     pub content_type: &'static str,
     pub data: &'static [u8],
-    /// Whether it is compressed, as it was vendored.
+    /// Whether `data` is gzip-compressed, as vendored files are.
     pub is_gzip: bool,
 }
 
@@ -31,7 +31,7 @@ macro_rules! asset {
     };
 }
 
-/// Everything below `/assets/`.
+/// All files served under `/assets/`.
 pub static ASSETS: [Asset; 11] = [
     asset!("page.css", STYLE),
     asset!("page.js", SCRIPT),
@@ -46,7 +46,7 @@ pub static ASSETS: [Asset; 11] = [
     asset!("xterm-fit.js", SCRIPT, "xterm/addon-fit.js.gz", true),
 ];
 
-/// By their place in [`ASSETS`].
+/// Asset URLs, in the same order as [`ASSETS`].
 static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let path = |asset: &Asset| {
         let content = String::from_utf8_lossy(asset.data);
@@ -55,7 +55,7 @@ static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
     ASSETS.iter().map(path).collect()
 });
 
-/// The address of a file.
+/// Returns the URL of an asset.
 pub fn path(name: &str) -> &'static str {
     let index = ASSETS.iter().position(|asset| asset.name == name);
     index.and_then(|index| PATHS.get(index)).map_or("", String::as_str)

@@ -1,7 +1,7 @@
-//! A copy of the cluster that follows the managers while somebody looks, and knows how old it is.
+//! Cache of the cluster state, synchronized with the managers while it has subscribers.
 //!
-//! One stream of changes is shared by all pages. Each second a manager confirms that there is a leader; when that fails, the
-//! stream is worth nothing either, and everything is read anew by another connection.
+//! All pages share one watch stream. Every second, a manager confirms that the cluster has a leader. If the check fails,
+//! the stream is considered stale, and the full state is reloaded over a new connection.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,47 +24,47 @@ use tonic::{Code, Streaming};
 use crate::cluster::Cluster;
 use crate::connection::Connection;
 
-/// Between two confirmations: pages call a copy old that none has confirmed for two seconds.
+/// Interval between leader checks. Pages mark the cache as stale after two seconds without a confirmation.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A manager confirms within this time, or another one is asked.
+/// Timeout for a leader check, after which another manager is tried.
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Everything is read within this time: tens of thousands of tasks are.
+/// Timeout for loading the full state, sufficient for tens of thousands of tasks.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Changes within this time are shown together: nobody sees them one by one.
+/// Time window in which changes are batched into one update.
 const BATCH_WINDOW: Duration = Duration::from_millis(120);
-/// Between two attempts to follow the managers.
+/// Delay before reconnecting to the managers.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
-/// Between two looks at what nodes use. Nodes tell it no more often.
+/// Interval for polling usage. Nodes do not report more frequently.
 const USAGE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the managers are followed after the last one has looked: whoever goes from page to page finds them ready.
+/// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during page navigation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is followed.
+/// Object kinds to watch.
 const WATCHED_KINDS: [Kind; 4] = [Kind::Node, Kind::Service, Kind::Task, Kind::Network];
 
-/// How old the copy is.
+/// Freshness of the cache.
 #[derive(Debug, Clone, Default)]
 pub struct SyncStatus {
-    /// When it was certainly true; `None` before it was read for the first time.
+    /// Time at which the cache was last confirmed as current. `None` before the initial load.
     pub confirmed_at: Option<Instant>,
-    /// Why it is not confirmed, in words.
+    /// The reason why the cache is not confirmed, or empty.
     pub error: String,
 }
 
-/// The copy. Clones share it.
+/// Cached cluster state. Clones share the same cache.
 #[derive(Debug, Clone)]
 pub struct ClusterCache(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     cluster: RwLock<Cluster>,
-    /// Grows with each change of the copy.
+    /// Incremented on every change.
     version: watch::Sender<u64>,
     sync_status: watch::Sender<SyncStatus>,
     subscribers: watch::Sender<usize>,
 }
 
-/// Somebody looks, as long as this exists.
+/// Guard that keeps the cache synchronized until it is dropped.
 #[derive(Debug)]
 pub struct Subscriber(Arc<Shared>);
 
@@ -75,7 +75,7 @@ impl Drop for Subscriber {
 }
 
 impl ClusterCache {
-    /// Follows the managers by `line` whenever somebody looks, until the last clone is gone.
+    /// Starts a task that syncs over `connection` while there are subscribers, until the last clone is dropped.
     pub fn start(connection: Connection) -> Self {
         let shared = Arc::new(Shared {
             cluster: RwLock::default(),
@@ -87,31 +87,31 @@ impl ClusterCache {
         Self(shared)
     }
 
-    /// Begins to look.
+    /// Registers a subscriber.
     pub fn subscribe(&self) -> Subscriber {
         self.0.subscribers.send_modify(|count| *count += 1);
         Subscriber(self.0.clone())
     }
 
-    /// The copy. Whoever holds it keeps changes out, so nobody may wait meanwhile.
+    /// Locks the state for reading. The guard blocks updates, so do not hold it across an await.
     pub fn read(&self) -> RwLockReadGuard<'_, Cluster> {
         self.0.cluster.read()
     }
 
-    /// Tells of each change.
+    /// Returns a receiver that is notified on every change.
     pub fn versions(&self) -> watch::Receiver<u64> {
         self.0.version.subscribe()
     }
 
-    /// Tells each time that a manager has confirmed the copy, or has not.
+    /// Returns a receiver that is notified after each successful or failed confirmation.
     pub fn sync_status(&self) -> watch::Receiver<SyncStatus> {
         self.0.sync_status.subscribe()
     }
 
-    /// Waits until there is something to show, but not for long.
+    /// Waits up to `max_wait` for the initial load.
     pub async fn wait_ready(&self, max_wait: Duration) {
         let mut sync_status = self.sync_status();
-        // Without it, the page says that nothing is known.
+        // On timeout, the page reports that no data is available.
         let _ = timeout(
             max_wait,
             sync_status.wait_for(|sync_status| sync_status.confirmed_at.is_some()),
@@ -125,7 +125,7 @@ async fn run(shared: Weak<Shared>, connection: Connection) {
         let Some(cache) = shared.upgrade() else { return };
         let mut subscribers = cache.subscribers.subscribe();
         drop(cache);
-        // It fails when the last clone is gone.
+        // Fails when the last clone is dropped.
         if subscribers.wait_for(|count| *count > 0).await.is_err() {
             return;
         }
@@ -138,10 +138,10 @@ async fn run(shared: Weak<Shared>, connection: Connection) {
             }
         };
         match outcome {
-            // What is kept would be old when the next one looks.
+            // The cached state will be stale when the next subscriber arrives.
             None => cache.sync_status.send_modify(|sync_status| sync_status.confirmed_at = None),
             Some(error) => {
-                tracing::debug!(error, "the managers are not followed any more");
+                tracing::debug!(error, "lost sync with managers");
                 cache.sync_status.send_modify(|sync_status| sync_status.error = error);
                 connection.reconnect();
                 sleep(RETRY_DELAY).await;
@@ -150,7 +150,7 @@ async fn run(shared: Weak<Shared>, connection: Connection) {
     }
 }
 
-/// Waits until nobody has looked for a while.
+/// Waits until there have been no subscribers for [`IDLE_TIMEOUT`].
 async fn wait_until_idle(subscribers: &mut watch::Receiver<usize>) {
     loop {
         let _ = subscribers.wait_for(|count| *count == 0).await;
@@ -166,14 +166,14 @@ impl Shared {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// Keeps the copy true until that fails, and returns why.
+    /// Keeps the cache in sync until an error occurs, and returns the error message.
     async fn sync(&self, client: Client) -> String {
         let started_at = Instant::now();
         let result = timeout(LOAD_TIMEOUT, self.load(&client)).await;
         let mut changes = match result {
             Ok(Ok(changes)) => changes,
             Ok(Err(error)) => return error.to_string(),
-            Err(_) => return "no manager answers".to_owned(),
+            Err(_) => return "no response from any manager".to_owned(),
         };
         self.sync_status
             .send_replace(SyncStatus { confirmed_at: Some(started_at), error: String::new() });
@@ -185,7 +185,7 @@ impl Shared {
         }
     }
 
-    /// The changes after what is read, which takes the place of the copy.
+    /// Opens a watch stream, replaces the cache with the full state, and returns the stream.
     async fn load(&self, client: &Client) -> Result<Streaming<WatchMessage>, CallError> {
         let selector = |kind: Kind| WatchSelector { kind: kind.into(), ..Default::default() };
         let selectors = WATCHED_KINDS.map(selector).into();
@@ -195,7 +195,7 @@ impl Shared {
             Ok(changes) => changes.into_inner(),
             Err(status) => return Err(client.classify_error(status).await),
         };
-        // The first message tells that everything after it is seen.
+        // The first message confirms that the watch is established.
         if let Err(status) = changes.message().await {
             return Err(client.classify_error(status).await);
         }
@@ -225,7 +225,7 @@ impl Shared {
         loop {
             let first = match changes.message().await {
                 Ok(Some(message)) => message,
-                Ok(None) => return "the leader has changed".to_owned(),
+                Ok(None) => return "leader changed".to_owned(),
                 Err(status) => return status.message().to_owned(),
             };
             let mut messages = vec![first];
@@ -235,20 +235,20 @@ impl Shared {
                     () = &mut window => break,
                     next = changes.message() => match next {
                         Ok(Some(message)) => messages.push(message),
-                        // The next call says why.
+                        // The next read reports the error.
                         Ok(None) | Err(_) => break,
                     },
                 }
             }
             if messages.iter().any(|message| message.resync) {
-                return "too many changes at once: everything is read anew".to_owned();
+                return "too many changes; reloading cluster state".to_owned();
             }
             let events = messages.into_iter().flat_map(|message| message.events);
             self.update(|cluster| events.for_each(|event| cluster.apply(event)));
         }
     }
 
-    /// Asks for the leader's word each second, until none comes.
+    /// Confirms every second that the leader responds. Returns the error of the first failed check.
     async fn check_leader(&self, client: &Client) -> String {
         let mut ticks = interval(LEADER_CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -268,12 +268,12 @@ impl Shared {
                     });
                 }
                 Ok(Err(error)) => return error.to_string(),
-                Err(_) => return "no manager answers".to_owned(),
+                Err(_) => return "no response from any manager".to_owned(),
             }
         }
     }
 
-    /// Polls the stack quotas. After an error the last values stay: `confirm` reports outages.
+    /// Polls the stack quotas. Keeps the last values after an error, because `check_leader` reports outages.
     async fn poll_quotas(&self, client: &Client) -> Infallible {
         loop {
             let request = async { call!(client, list_stack_quotas, ListStackQuotasRequest {}) };
@@ -289,7 +289,7 @@ impl Shared {
         }
     }
 
-    /// Reads what nodes use, where the managers tell it.
+    /// Polls node usage, if the managers provide it.
     async fn poll_usage(&self, client: &Client) -> Infallible {
         let mut ticks = interval(USAGE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -310,7 +310,7 @@ impl Shared {
     }
 }
 
-/// Whether managers that refuse so do not tell what nodes use, or not this user.
+/// Returns whether `code` indicates that the managers do not support the call or deny it to this user.
 pub fn is_unsupported_or_denied(code: Code) -> bool {
     matches!(code, Code::Unimplemented | Code::PermissionDenied)
 }

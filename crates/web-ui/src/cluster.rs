@@ -1,4 +1,4 @@
-//! The cluster as the page shows it: the managers' objects, and questions about them. It reads no clock.
+//! Cluster state for the web UI, and queries on that state. This module does not read the clock.
 
 pub mod service_status;
 pub mod task_style;
@@ -13,7 +13,7 @@ use swarm_api::{
     stack,
 };
 
-/// All that pages show.
+/// Snapshot of the cluster objects that pages display.
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub name: String,
@@ -21,17 +21,17 @@ pub struct Cluster {
     pub services: BTreeMap<String, Service>,
     pub tasks: BTreeMap<String, Task>,
     pub networks: BTreeMap<String, Network>,
-    /// The newest of each node, where the managers tell it.
+    /// Latest usage sample of each node, if the managers provide one.
     pub usage: BTreeMap<String, UsageSample>,
     /// Stack quotas with their usage, by stack name.
     pub quotas: BTreeMap<String, StackQuotaStatus>,
 }
 
-/// Tasks by the id of what they belong to.
+/// Tasks grouped by owner ID.
 pub type TaskGroups<'a> = HashMap<&'a str, Vec<&'a Task>>;
 
 impl Cluster {
-    /// Follows a change that the managers tell of.
+    /// Applies a watch event.
     pub fn apply(&mut self, event: WatchEvent) {
         let is_removed = event.action() == ChangeAction::Removed;
         let Some(object) = &event.object else { return };
@@ -39,7 +39,7 @@ impl Cluster {
         let previous = previous.and_then(|node| node.manager_status.clone());
         apply_object(&mut self.nodes, object, is_removed);
         let node = Node::from_object(object).and_then(|node| self.nodes.get_mut(&node.id));
-        // Who leads and who answers is no part of the stored object: only answers to questions have it.
+        // Leadership and reachability are not stored, so watch events omit them. Only query responses include them.
         if let (Some(previous), Some(node)) = (previous, node)
             && let Some(status) = &mut node.manager_status
         {
@@ -50,7 +50,7 @@ impl Cluster {
         apply_object(&mut self.networks, object, is_removed);
     }
 
-    /// Takes over who leads and who answers, and tells whether that is new.
+    /// Updates the managers' leadership and reachability. Returns whether anything changed.
     pub fn update_managers(&mut self, managers: Vec<Node>) -> bool {
         let mut has_changed = false;
         for manager in managers {
@@ -63,18 +63,18 @@ impl Cluster {
         has_changed
     }
 
-    /// The service of this name or id.
+    /// Looks up a service by ID or name.
     pub fn service(&self, reference: &str) -> Option<&Service> {
         let by_name = || self.services.values().find(|service| service.spec_name() == reference);
         self.services.get(reference).or_else(by_name)
     }
 
-    /// The node's name, or its id if it is gone.
+    /// Returns the node's hostname, or its ID if the node no longer exists.
     pub fn hostname<'a>(&'a self, node_id: &'a str) -> &'a str {
         self.nodes.get(node_id).map_or(node_id, Node::hostname)
     }
 
-    /// `web.2`, or `web@m1` where each node has one.
+    /// Returns the task's display name: `web.2`, or `web@m1` for a global service.
     pub fn task_name(&self, task: &Task) -> String {
         match task.slot {
             0 if task.node_id.is_empty() => task.service_name().to_owned(),
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Managers first, then by name.
+    /// Returns the nodes with managers first, then sorted by name.
     pub fn sorted_nodes(&self) -> Vec<&Node> {
         let mut nodes: Vec<&Node> = self.nodes.values().collect();
         nodes.sort_by(|a, b| {
@@ -94,7 +94,7 @@ impl Cluster {
         nodes
     }
 
-    /// Services by their stacks, those of no stack last.
+    /// Returns the services grouped by stack. Services without a stack are last.
     pub fn stacks(&self) -> Vec<(&str, Vec<&Service>)> {
         let mut stacks: BTreeMap<(bool, &str), Vec<&Service>> = BTreeMap::new();
         for service in self.services.values() {
@@ -107,7 +107,7 @@ impl Cluster {
         stacks.into_iter().map(|((_, name), services)| (name, services)).collect()
     }
 
-    /// All tasks by their services, the newest first.
+    /// Returns the tasks grouped by service, newest first.
     pub fn tasks_by_service(&self) -> TaskGroups<'_> {
         let mut groups = TaskGroups::new();
         for task in self.tasks.values() {
@@ -120,18 +120,18 @@ impl Cluster {
     }
 }
 
-/// When the task was made, in the order of the managers' log.
+/// Returns the Raft log index at which the task was created.
 pub fn created_index(task: &Task) -> u64 {
     task.meta.as_ref().map_or(0, |meta| meta.created_index)
 }
 
-/// The stack of a service; empty if it belongs to none.
+/// Returns the service's stack name, or an empty string if it has none.
 pub fn stack_name(service: &Service) -> &str {
     stack::namespace(service.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
 }
 
-/// Does nothing with an object of another kind. What is already newer stays: the managers may tell of a change after it was
-/// read.
+/// Inserts, updates or removes `object` if it has type `T`. Ignores stale updates, because a watch event can arrive
+/// after a newer version was listed.
 fn apply_object<T: Stored>(objects: &mut BTreeMap<String, T>, object: &Object, is_removed: bool) {
     let Some(object) = T::from_object(object) else { return };
     let version = |object: &T| object.meta().and_then(|meta| meta.version).map_or(0, |v| v.index);
@@ -175,7 +175,10 @@ mod tests {
         let managers = vec![Node { manager_status: leader_status.clone(), ..node(7) }];
         assert!(cluster.update_managers(managers.clone()) && !cluster.update_managers(managers));
         cluster.apply(event(ChangeAction::Updated, manager(8)));
-        assert_eq!(cluster.nodes["n"].manager_status, leader_status, "it still leads");
+        assert_eq!(
+            cluster.nodes["n"].manager_status, leader_status,
+            "node should still be the leader"
+        );
         cluster.apply(event(ChangeAction::Removed, node(8)));
         assert!(cluster.nodes.is_empty());
     }

@@ -1,4 +1,4 @@
-//! The connection to the managers in somebody's name. One that gives no answer is given up for another, which may lead to another
+//! A user's connection to the managers. An unresponsive connection is replaced by a new one, which may reach a different
 //! manager.
 
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use swarm_client::Client;
 
-/// Makes a connection. Nothing is sent before the first call.
+/// Creates a client. The client connects lazily on the first call.
 pub type Connect = dyn Fn() -> Client + Send + Sync;
 
-/// A connection that can be renewed. Clones share it.
+/// A replaceable connection. Clones share the same client.
 #[derive(Clone)]
 pub struct Connection {
     connect: Arc<Connect>,
@@ -17,18 +17,18 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Begins with the first connection that `connect` makes.
+    /// Creates a connection, calling `connect` for the initial client.
     pub fn new(connect: Arc<Connect>) -> Self {
         let current = Arc::new(Mutex::new(connect()));
         Self { connect, current }
     }
 
-    /// The connection that counts at present.
+    /// Returns the current client.
     pub fn client(&self) -> Client {
         self.current.lock().clone()
     }
 
-    /// From now on, calls go another way.
+    /// Replaces the client for subsequent calls.
     pub fn reconnect(&self) {
         let next = (self.connect)();
         *self.current.lock() = next;
@@ -37,6 +37,6 @@ impl Connection {
 
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Line").finish_non_exhaustive()
+        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }

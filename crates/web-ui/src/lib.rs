@@ -1,14 +1,14 @@
-//! The cluster as web pages: what runs where, live, and what may be done with it.
+//! Web UI for monitoring and managing the cluster.
 //!
-//! Pages are made here as HTML, and a small script keeps them as the cluster is. Whatever they show or change goes through the
-//! services that `swarmctl` uses, in the name of who has logged in: the managers judge what he may do.
+//! Pages are rendered on the server as HTML, and a small script applies live updates. All reads and changes use the same
+//! gRPC services as `swarmctl`, on behalf of the logged-in user, so the managers enforce authorization.
 //!
-//! - [`site`]: the server: who is let in, and what each address answers.
-//! - [`session`]: who is logged in; [`line`]: how he speaks with the managers.
-//! - [`mirror`]: a copy of the cluster for all pages, and how old it is; [`cluster`]: questions about it.
-//! - [`view`]: what pages show of it; [`live`]: sends what has changed.
-//! - [`page`]: what is around that; [`panel`]: parts that are asked for by themselves; [`plot`]: curves.
-//! - [`action`], [`logs`], [`terminal`]: what users do with services, nodes and containers.
+//! - [`server`]: HTTP server, authentication and routes.
+//! - [`session`]: user sessions; [`connection`]: a user's connection to the managers.
+//! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
+//! - [`view`]: page content; [`live`]: incremental updates.
+//! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
+//! - [`action`], [`logs`], [`terminal`]: operations on services, nodes and containers.
 #![forbid(unsafe_code)]
 
 mod action;

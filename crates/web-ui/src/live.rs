@@ -1,7 +1,8 @@
-//! Pages that change while they are looked at. What a page shows is made once for all who look at it, compared with what they
-//! have, and only parts that differ are sent.
+//! Live page updates over server-sent events. Each view is rendered once for all subscribers and compared with its
+//! previous rendering, and only the changed parts are sent.
 //!
-//! A page says which state it has, and is told what has changed since. If that is too long ago, it is told to begin anew.
+//! A client sends its state ID and receives the changes since that state. If the state is too old, the client is
+//! instructed to reload.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::ready;
@@ -20,39 +21,39 @@ use tokio_stream::wrappers::BroadcastStream;
 use crate::cache::{ClusterCache, Subscriber, SyncStatus};
 use crate::view::{PageContent, View};
 
-/// Changes of a page that are kept for those who connect again: some seconds' worth.
+/// Number of changes retained per view for reconnecting clients, enough for several seconds.
 const HISTORY_SIZE: usize = 64;
-/// Changes that wait for a slow reader. With more, he begins anew.
+/// Number of changes buffered for a slow client. A client that lags further must reload.
 const QUEUE_SIZE: usize = 64;
-/// Different pages that are looked at. More come only from somebody who tries names.
+/// Number of views above which unused channels are evicted. Only a client that probes names exceeds it.
 const MAX_CHANNELS: usize = 512;
-/// Nobody comes back to a page after this time without loading it anew.
+/// Time after which a channel without subscribers is dropped. A client that returns later must reload.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two words about an old copy.
+/// Heartbeat interval while the cache is stale.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a first page waits for what it shows.
+/// Maximum time that a page load waits for the initial sync.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How soon browsers connect again, in milliseconds.
+/// SSE field that sets the browser's reconnection delay, in milliseconds.
 const RETRY_FIELD: &[u8] = b"retry: 500\n\n";
 
-/// All pages that somebody looks at. Clones share them.
+/// Registry of live views. Clones share the same state.
 #[derive(Clone)]
 pub struct LiveViews(Arc<Inner>);
 
 struct Inner {
     cache: ClusterCache,
-    /// Tells the states of this process from those of another one.
+    /// Distinguishes this process's state IDs from the IDs of other processes.
     epoch: String,
     channels: Mutex<HashMap<View, Channel>>,
     heartbeats: broadcast::Sender<Bytes>,
 }
 
-/// One page, and who looks at it.
+/// A rendered view and its subscribers.
 struct Channel {
     version: u64,
     sheet: PageContent,
-    /// Each with the number of the state that it leads to.
+    /// Recent changes, each with the version that it produces.
     changes: VecDeque<(u64, Bytes)>,
     sender: broadcast::Sender<Bytes>,
     last_used: Instant,
@@ -60,13 +61,13 @@ struct Channel {
 
 #[derive(Serialize)]
 struct Heartbeat<'a> {
-    /// Milliseconds since the copy was certainly true; none: it never was.
+    /// Milliseconds since the cache was last confirmed as current, or `None` if it never was.
     age: Option<u128>,
     why: &'a str,
 }
 
 impl LiveViews {
-    /// Shows what `mirror` has.
+    /// Starts publishing updates from `cache`.
     pub fn start(cache: ClusterCache) -> Self {
         let (heartbeats, _) = broadcast::channel(QUEUE_SIZE);
         let (epoch, channels) = (random_id(), Mutex::default());
@@ -77,12 +78,12 @@ impl LiveViews {
         Self(inner)
     }
 
-    /// The copy of the cluster behind the pages.
+    /// Returns the cluster cache.
     pub fn cache(&self) -> &ClusterCache {
         &self.0.cache
     }
 
-    /// What a page shows now, and the name of that state.
+    /// Returns the current state ID and content of a view.
     pub async fn snapshot(&self, view: &View) -> (String, PageContent) {
         let _subscriber = self.0.cache.subscribe();
         self.0.cache.wait_ready(INITIAL_SYNC_TIMEOUT).await;
@@ -91,7 +92,7 @@ impl LiveViews {
         (self.0.state_id(channel.version), channel.sheet.clone())
     }
 
-    /// Events for a page that has the state of this name.
+    /// Returns the event stream for a client with the state ID `state`.
     pub fn events(&self, view: &View, state: &str) -> impl Stream<Item = Bytes> + Send + use<> {
         let subscriber = self.0.cache.subscribe();
         let mut channels = self.0.channels.lock();
@@ -103,7 +104,7 @@ impl LiveViews {
         let first = [Bytes::from_static(RETRY_FIELD)].into_iter().chain(first);
         let first: Vec<Bytes> =
             first.chain([heartbeat_event(&self.0.cache.sync_status().borrow())]).collect();
-        // Who has missed changes begins anew; a missed beat is no harm.
+        // A client that missed changes must reload. Missed heartbeats are harmless.
         let changes =
             BroadcastStream::new(changes).map(|change| change.unwrap_or_else(|_| reload_event()));
         let heartbeats =
@@ -147,7 +148,7 @@ impl Inner {
 }
 
 impl Channel {
-    /// The changes after the state of this number, if all are kept.
+    /// Returns the changes after `version`, or `None` if some are no longer retained.
     fn changes_since(&self, version: u64) -> Option<Vec<Bytes>> {
         let oldest = self.changes.front().map_or(self.version + 1, |(version, _)| *version);
         let is_retained = version <= self.version && version + 1 >= oldest;
@@ -155,7 +156,7 @@ impl Channel {
         is_retained.then(|| later.map(|(_, change)| change.clone()).collect())
     }
 
-    /// Tells those who look how `sheet` differs from what they see.
+    /// Stores `sheet` and broadcasts its difference from the previous content.
     fn publish(&mut self, sheet: PageContent, state_id: impl Fn(u64) -> String) {
         let Some(change) = sheet.diff(&self.sheet) else { return };
         self.version += 1;
@@ -165,16 +166,16 @@ impl Channel {
         if self.changes.len() > HISTORY_SIZE {
             self.changes.pop_front();
         }
-        // Without a reader it is kept for one who comes back.
+        // Without subscribers, the change remains in the history for reconnecting clients.
         let _ = self.sender.send(event);
     }
 }
 
-/// Shows each change of the copy on all pages.
+/// Re-renders all views whenever the cache changes.
 async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>) {
     while versions.changed().await.is_ok() {
         let Some(inner) = inner.upgrade() else { return };
-        // In this order everywhere, so that nobody waits for another in a circle.
+        // Always lock in this order to avoid deadlocks.
         let mut channels = inner.channels.lock();
         let cluster = inner.cache.read();
         channels.retain(|_, channel| {
@@ -186,7 +187,7 @@ async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>)
     }
 }
 
-/// Tells all pages how old the copy is: each time that it was confirmed, and each second while it is not.
+/// Broadcasts the cache's age after each confirmation, and every second while there is no confirmation.
 async fn send_heartbeats(inner: Weak<Inner>, mut sync_status: watch::Receiver<SyncStatus>) {
     loop {
         if let Ok(Err(_)) = timeout(HEARTBEAT_INTERVAL, sync_status.changed()).await {
@@ -194,7 +195,7 @@ async fn send_heartbeats(inner: Weak<Inner>, mut sync_status: watch::Receiver<Sy
         }
         let Some(inner) = inner.upgrade() else { return };
         let event = heartbeat_event(&sync_status.borrow_and_update());
-        // Nobody may look.
+        // Fails if there are no subscribers.
         let _ = inner.heartbeats.send(event);
     }
 }
@@ -204,12 +205,12 @@ fn heartbeat_event(sync_status: &SyncStatus) -> Bytes {
     sse_event("beat", None, &Heartbeat { age, why: &sync_status.error })
 }
 
-/// Has the page load its parts anew.
+/// Returns the event that instructs a page to reload its parts.
 fn reload_event() -> Bytes {
     sse_event("again", None, &())
 }
 
-/// An event as browsers read it (HTML, section 9.2). JSON has no line breaks.
+/// Encodes a server-sent event (HTML Standard, section 9.2). The JSON data contains no line breaks.
 pub fn sse_event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
     let data = serde_json::to_string(data).unwrap_or_default();
     let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
@@ -251,7 +252,7 @@ mod tests {
     async fn reconnecting_client_gets_missed_changes_or_reloads() {
         let mut channel = channel();
         assert_eq!(channel.changes_since(0), Some(Vec::new()));
-        assert_eq!(channel.changes_since(1), None, "a state of the future");
+        assert_eq!(channel.changes_since(1), None, "future version should be rejected");
         for n in 1..=HISTORY_SIZE + 2 {
             channel.publish(sheet(&[("a", &n.to_string())]), |n| n.to_string());
         }

@@ -1,4 +1,4 @@
-//! Logs that follow, as events for the page's script: lines of all tasks, ordered by time as far as they come together.
+//! Streams task logs to the browser as server-sent events. Lines that arrive close together are sorted by timestamp.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,28 +16,28 @@ use tonic::Streaming;
 
 use crate::live::sse_event;
 
-/// Last lines of each task that are shown first.
+/// Number of existing lines to show initially per task.
 const TAIL_LINES: i64 = 200;
-/// Lines of different nodes that come within this time are put in order.
+/// Time window in which lines from different nodes are collected and sorted.
 const REORDER_WINDOW: Duration = Duration::from_millis(150);
-/// Most lines that wait for that.
+/// Maximum number of lines collected in one window.
 const MAX_PENDING_LINES: usize = 2000;
-/// Most bytes of a line. The rest of a longer one is left out, and marked so.
+/// Maximum line length in bytes. Longer lines are truncated with an ellipsis.
 const MAX_LINE_BYTES: usize = 16 << 10;
-/// Most bytes of an event's lines, so that a page shows something while a long log comes.
+/// Maximum size of the lines in one event, in bytes, so that a long log renders incrementally.
 const MAX_EVENT_BYTES: usize = 256 << 10;
 
-/// A line as the page's script reads it.
+/// A log line in the format that the page's script expects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct LogLine {
-    /// Nanoseconds since 1970, in digits: more than a number of JavaScript holds.
+    /// Nanoseconds since the Unix epoch. Sent as a string, because the value exceeds the precision of a JavaScript number.
     at: String,
     task: String,
     is_error: bool,
     text: String,
 }
 
-/// Puts the pieces of long lines together, and lines in order.
+/// Reassembles partial messages into lines and sorts the lines by timestamp.
 #[derive(Default)]
 struct LineBuffer {
     partial: HashMap<(String, i32), Vec<u8>>,
@@ -67,7 +67,7 @@ impl LineBuffer {
         self.ready.push((timestamp, line));
     }
 
-    /// All lines that have come, the oldest first.
+    /// Removes and returns all complete lines, oldest first.
     fn take(&mut self) -> Vec<LogLine> {
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_by_key(|(timestamp, _)| *timestamp);
@@ -75,12 +75,12 @@ impl LineBuffer {
     }
 }
 
-/// What is sent of the state of a log.
+/// Payload of a `lines` event.
 #[derive(Serialize)]
 struct LogBatch<'a> {
     #[serde(skip_serializing_if = "<[LogLine]>::is_empty")]
     lines: &'a [LogLine],
-    /// What could not be read, and why it ended.
+    /// Errors that occurred while reading logs.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     gaps: &'a [String],
 }
@@ -90,11 +90,12 @@ struct LogFollower {
     lines: LineBuffer,
     gaps: Vec<String>,
     is_closed: bool,
-    /// Whether nothing can follow.
+    /// Whether the log is complete and no more lines can follow.
     is_complete: bool,
 }
 
-/// Events with the lines of what `selector` names; only those after `after` (nanoseconds since 1970), if that is given.
+/// Streams the logs that match `selector` as events. If `after` is set (nanoseconds since the Unix epoch), only later
+/// lines are sent.
 pub async fn follow(
     client: &Client,
     selector: LogSelector,
@@ -120,12 +121,12 @@ pub async fn follow(
 }
 
 impl LogFollower {
-    /// Some events in one piece; `None` after the end.
+    /// Returns the next batch of encoded events, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<Bytes> {
         if self.is_closed {
             return None;
         }
-        // Until something comes there is nothing to settle.
+        // The reorder window starts with the first message.
         let first = self.stream.message().await;
         self.handle_message(first);
         let deadline = Instant::now() + REORDER_WINDOW;
@@ -149,9 +150,9 @@ impl LogFollower {
                 message.messages.into_iter().for_each(|part| self.lines.push(part));
                 self.gaps.extend(message.read_errors);
             }
-            // There is no more, and never will be.
+            // The log is complete.
             Ok(None) => (self.is_closed, self.is_complete) = (true, true),
-            // The page connects again, and goes on after its last line.
+            // The page reconnects and resumes after its last line.
             Err(_) => self.is_closed = true,
         }
     }
@@ -210,7 +211,7 @@ mod tests {
             lines.push(message("a", 1, &chunk, true));
         }
         lines.push(message("a", 1, "end", false));
-        let [line] = &lines.take()[..] else { panic!("one line") };
+        let [line] = &lines.take()[..] else { panic!("expected one line") };
         assert!(line.text.len() <= MAX_LINE_BYTES + 3 && line.text.ends_with("x…"));
     }
 

@@ -1,4 +1,4 @@
-//! Whole pages: what is around their contents, and the parts that the cluster does not change.
+//! Page layout and the static parts of pages.
 
 use std::time::SystemTime;
 
@@ -8,7 +8,7 @@ use crate::asset;
 use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
 
-/// Where pages lead to.
+/// Navigation links as (path, label).
 const NAV_LINKS: [(&str, &str); 5] = [
     ("/", "Map"),
     ("/services", "Services"),
@@ -17,29 +17,29 @@ const NAV_LINKS: [(&str, &str); 5] = [
     ("/deploy", "Deploy"),
 ];
 
-/// Stands where a compose file is to be written.
-const COMPOSE_PLACEHOLDER: &str = "Choose a file, or write it here:
+/// Placeholder text for the Compose file editor.
+const COMPOSE_PLACEHOLDER: &str = "Select a file or paste its contents:
 
 services:
   web:
     image: nginx
     ports: [\"80:80\"]";
 
-/// What stands on every page.
+/// Layout shared by all pages.
 #[derive(Debug, Default)]
 pub struct Layout<'a> {
     pub cluster: &'a str,
     pub user: &'a str,
     pub title: &'a str,
     pub path: &'a str,
-    /// `light` or `dark`, if the user has chosen.
+    /// `light` or `dark` if the user has selected a theme.
     pub theme: &'a str,
     pub scripts: &'a [&'a str],
     pub styles: &'a [&'a str],
 }
 
 impl Layout<'_> {
-    /// The page around `main`, as of now.
+    /// Renders a complete page around `main`, with times relative to the current time.
     pub fn render(&self, main: &Markup) -> String {
         let theme = Some(self.theme).filter(|theme| ["light", "dark"].contains(theme));
         let page = html! {
@@ -58,7 +58,7 @@ impl Layout<'_> {
                     }
                 }
                 body {
-                    a.skip href="#main" { "To the contents" }
+                    a.skip href="#main" { "Skip to content" }
                     (self.header())
                     p #old role="status" hidden {}
                     main #main { (main) }
@@ -80,14 +80,14 @@ impl Layout<'_> {
         };
         html! {
             header {
-                a.name href="/" title="The cluster" { (self.cluster) }
+                a.name href="/" title="Cluster overview" { (self.cluster) }
                 nav aria-label="Pages" {
                     @for (path, name) in NAV_LINKS {
                         a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
                     }
                 }
                 span #fresh hidden { "live" }
-                button #theme type="button" aria-label="Light or dark" { "◐" }
+                button #theme type="button" aria-label="Toggle theme" { "◐" }
                 span.user { (self.user) }
                 button #logout type="button" { "Log out" }
             }
@@ -95,7 +95,7 @@ impl Layout<'_> {
     }
 }
 
-/// The contents of a page that follows the cluster. `state` is the name of the state that `sheet` is of.
+/// Renders the content of a live page. `state` is the state ID of `sheet`.
 pub fn live(view: &View, title: &str, state: &str, sheet: &PageContent) -> Markup {
     let parts = sheet.fragments.iter().map(|part| part.html.as_str()).collect::<String>();
     html! {
@@ -113,16 +113,16 @@ pub fn live(view: &View, title: &str, state: &str, sheet: &PageContent) -> Marku
 fn filter() -> Markup {
     html! {
         input #filter type="search" placeholder="Stack or service"
-            aria-label="Show only a stack or service" autocomplete="off" spellcheck="false";
+            aria-label="Filter by stack or service" autocomplete="off" spellcheck="false";
     }
 }
 
-/// What is on a page besides the parts that change by themselves.
+/// Renders the panels below the live content of a view.
 fn panels(view: &View) -> Markup {
     match view {
         View::Map | View::Services => html! {},
         View::Events => html! {
-            section.panel { h2 { "Who did what" } div data-load="/panel/audit" data-every="2" {} }
+            section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-every="2" {} }
         },
         View::Service(name) => html! {
             details #settings {
@@ -140,7 +140,7 @@ fn panels(view: &View) -> Markup {
         View::Task(id) => html! {
             section.panel #terminal data-task=(id) {
                 h2 { "Terminal" }
-                button type="button" data-open { "Open a shell" }
+                button type="button" data-open { "Open shell" }
                 p.soft hidden {}
                 div.screen hidden {}
             }
@@ -162,18 +162,18 @@ fn log_panel(query: &str) -> Markup {
     html! {
         section.panel.log_panel data-log=(query) {
             div.bar {
-                h2 { "Log" }
-                input type="search" placeholder="Lines with…"
-                    aria-label="Show only lines with this text" autocomplete="off"
+                h2 { "Logs" }
+                input type="search" placeholder="Filter logs…"
+                    aria-label="Filter log lines by text" autocomplete="off"
                     spellcheck="false";
                 label { input type="checkbox" checked; " Follow" }
             }
-            pre tabindex="0" aria-label="Lines of the log" {}
+            pre tabindex="0" aria-label="Log output" {}
         }
     }
 }
 
-/// The page on which curves are.
+/// Renders the usage page.
 pub fn usage() -> Markup {
     html! {
         div.top { h1 { "Usage" } }
@@ -181,7 +181,7 @@ pub fn usage() -> Markup {
     }
 }
 
-/// The page on which stacks are deployed. Without `is_offered`, it says what does it.
+/// Renders the deploy page. If `is_enabled` is false, shows the equivalent CLI command instead.
 pub fn deploy(is_enabled: bool) -> Markup {
     html! {
         div.top { h1 { "Deploy a stack" } }
@@ -199,47 +199,48 @@ pub fn deploy(is_enabled: bool) -> Markup {
                         aria-label="Compose file" placeholder=(COMPOSE_PLACEHOLDER) {}
                     label {
                         input type="checkbox" name="prune" value="true";
-                        " Remove services that the file does not have"
+                        " Remove services that are not defined in the file"
                     }
                     div.actions {
-                        button type="submit" value="plan" { "Show the plan" }
+                        button type="submit" value="plan" { "Preview changes" }
                         button type="submit" value="deploy" disabled { "Deploy" }
                     }
                 }
                 div.plan {
                     p.soft {
-                        "The plan shows what would change, and where tasks would go. A stack of "
-                        "this name that is there already becomes as the file says."
+                        "The preview lists the planned changes and task placements. An existing \
+                         stack with "
+                        "the same name is updated to match the file."
                     }
                     pre #plan tabindex="0" aria-live="polite" aria-label="Plan" hidden {}
                 }
             }
         } @else {
-            p { "This page deploys nothing. On your machine, run:" }
+            p { "Deployment is not available on this server. Run this command on your machine:" }
             pre { "swarmctl stack deploy -c compose.yaml NAME" }
         }
     }
 }
 
-/// A page for somebody who went to a place that is not there, or may not be.
+/// Renders a simple message page, for example for not found or access denied.
 pub fn message_page(title: &str, text: &str) -> String {
     standalone_page(title, &html! { p { (text) } })
 }
 
-/// The page for requests without a session. The TLS server `has_form` to log in with.
+/// Renders the page for requests without a session. `has_form` is set for the TLS server, which provides a login form.
 pub fn login(has_form: bool) -> String {
     if !has_form {
-        let text = "Run swarmctl ui on your machine: it opens this page for you.";
+        let text = "Run swarmctl ui on your machine to open the web UI.";
         return message_page("Log in", text);
     }
     let form = html! {
         p {
-            "Choose the file that " code { "swarmctl client create" } " has made for you. "
-            "Its key stays in your browser."
+            "Select the context file generated by " code { "swarmctl client create" } " to log in. "
+            "The private key never leaves your browser."
         }
         form #login {
             input type="file" name="file" required accept=".dockercontext"
-                aria-label="File of the client";
+                aria-label="Client context file";
             button.main type="submit" { "Log in" }
             p.bad role="status" {}
         }
@@ -265,8 +266,8 @@ fn standalone_page(title: &str, content: &Markup) -> String {
     page.into_string()
 }
 
-/// Stores the page key and redirects to the map. An HTTP redirect would not do: browsers omit a `SameSite=Strict` cookie after
-/// a cross-site navigation.
+/// Renders the page that stores the page key and redirects to the map. An HTTP redirect does not work, because browsers
+/// omit a `SameSite=Strict` cookie after a cross-site navigation.
 pub fn welcome(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)
@@ -277,7 +278,7 @@ pub fn welcome(page_key: &str) -> String {
                 meta http-equiv="refresh" content="0; url=/";
                 script src=(asset::path("login.js")) defer {}
             }
-            body data-page-key=(page_key) { p { a href="/" { "Go on" } } }
+            body data-page-key=(page_key) { p { a href="/" { "Continue" } } }
         }
     };
     page.into_string()

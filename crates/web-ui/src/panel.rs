@@ -1,4 +1,4 @@
-//! Parts of pages that are asked for by themselves: what the copy of the cluster does not have, or not everybody may see.
+//! Page fragments that are loaded separately, because their data is not cached or depends on the user's role.
 
 use std::time::Duration;
 
@@ -18,16 +18,16 @@ use crate::cluster::Cluster;
 use crate::plot::{Chart, Unit};
 use crate::view::format;
 
-/// Deeds that are shown.
+/// Maximum number of audit events to show.
 const MAX_AUDIT_EVENTS: usize = 100;
-/// How far back deeds are shown.
+/// Time range of the audit log panel.
 const AUDIT_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
-/// How far back curves go.
+/// Time range of the usage charts.
 const USAGE_WINDOW: Duration = Duration::from_secs(3 * 60 * 60);
-/// Services with curves of their own, those that use most.
+/// Maximum number of services to chart, ranked by CPU usage.
 const MAX_CHARTED_SERVICES: usize = 24;
 
-/// Who did what, the newest first.
+/// Renders the audit log, newest first.
 pub async fn audit(client: &Client) -> Result<Markup, CallError> {
     let since = std::time::SystemTime::now() - AUDIT_WINDOW;
     let request =
@@ -35,18 +35,18 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
     let mut events = match client.audit().list_audit_events(request).await {
         Ok(response) => response.into_inner().events,
         Err(status) if is_unsupported_or_denied(status.code()) => {
-            return Ok(html! { p.soft { "Only admins see who did what." } });
+            return Ok(html! { p.soft { "The audit log is available only to admins." } });
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
     events.reverse();
     events.truncate(MAX_AUDIT_EVENTS);
     Ok(html! {
-        @if events.is_empty() { p.soft { "Nobody has changed anything in the last 24 hours." } }
+        @if events.is_empty() { p.soft { "No audit events in the last 24 hours." } }
         @else {
             table {
                 thead { tr {
-                    th { "When" } th { "Who" } th { "Did" } th { "To" } th { "Outcome" }
+                    th { "Time" } th { "User" } th { "Action" } th { "Object" } th { "Outcome" }
                 } }
                 tbody { @for event in &events {
                     tr {
@@ -65,7 +65,7 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
     })
 }
 
-/// The versions of a service, with a way back to each.
+/// Renders the version history of a service, with a rollback button for each previous version.
 pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError> {
     let request = GetServiceRequest { service: name.clone() };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
@@ -81,9 +81,9 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
                     td.when { (format::time(version.since.as_ref())) }
                     td.image { (image(version.spec)) }
                     td { (version.changed.join(", ")) }
-                    td { @if index == 0 { span.soft { "present" } } @else {
+                    td { @if index == 0 { span.soft { "current" } } @else {
                         button type="button" data-ask="rollback" data-value=(version.number) {
-                            "Go back to it…"
+                            "Restore this version…"
                         }
                     } }
                 }
@@ -92,7 +92,8 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
     })
 }
 
-/// The spec of a service, as `service inspect` shows it. It is requested as the user, so the managers redact it for that role.
+/// Renders the service spec in the format of `service inspect`. The spec is requested as the user, so the managers
+/// redact it for the user's role.
 pub async fn settings(
     client: &Client,
     cache: &ClusterCache,
@@ -110,7 +111,7 @@ fn image(spec: &ServiceSpec) -> String {
     without_digest(spec.container().map_or("", |container| &container.image))
 }
 
-/// Whose use is asked for. Neither: all nodes and the busiest services.
+/// Selects the service or node to chart. If both are empty, all nodes and the busiest services are selected.
 #[derive(Debug, Default, Deserialize)]
 pub struct UsageQuery {
     #[serde(default)]
@@ -119,7 +120,7 @@ pub struct UsageQuery {
     node: String,
 }
 
-/// Curves of what nodes and services use.
+/// Renders usage charts for nodes and services.
 pub async fn usage(
     client: &Client,
     cache: &ClusterCache,
@@ -130,7 +131,7 @@ pub async fn usage(
     let response = match client.usage().get_usage(request).await {
         Ok(response) => response.into_inner(),
         Err(status) if is_unsupported_or_denied(status.code()) => {
-            return Ok(html! { p.soft { "These managers do not tell what is used." } });
+            return Ok(html! { p.soft { "Usage metrics are not available." } });
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
@@ -166,7 +167,7 @@ fn charts(cluster: &Cluster, mut usage: GetUsageResponse, query: &UsageQuery) ->
     }
 }
 
-/// A row of small curves of the same time.
+/// Renders a row of small charts for one node or service.
 fn chart_row(cluster: &Cluster, name: &str, series: &UsageSeries, is_node: bool) -> Markup {
     let node = cluster.nodes.get(&series.id).filter(|_| is_node);
     let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());

@@ -1,4 +1,4 @@
-//! Curves over time as SVG. Pure.
+//! Renders time series as SVG charts. This module has no side effects.
 
 use maud::{Markup, html};
 use swarm_api::UsageSample;
@@ -6,22 +6,22 @@ use swarm_api::time::to_nanos;
 
 use crate::view::format::{size, time};
 
-/// Size of the drawing, in its own units.
+/// Chart size in SVG user units.
 const WIDTH: f64 = 240.0;
 const HEIGHT: f64 = 48.0;
-/// Points of a curve: more than this many cannot be told apart.
+/// Maximum number of points per chart. More points would not be distinguishable.
 const MAX_POINTS: usize = 120;
-/// Without samples for so long the curve has a gap.
+/// Interval without samples, in nanoseconds, that is drawn as a gap.
 const GAP_THRESHOLD: i64 = 90 * 1_000_000_000;
 const NANOS_PER_CPU: f64 = 1e9;
 
-/// What values are.
+/// Unit of a chart's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Billionths of a CPU.
+    /// CPU usage in nano-CPUs.
     Cpus,
     Bytes,
-    /// Bytes a second.
+    /// Bytes per second.
     Rate,
 }
 
@@ -35,18 +35,18 @@ impl Unit {
     }
 }
 
-/// A curve of one value.
+/// A chart of a single metric.
 #[derive(Debug)]
 pub struct Chart {
     pub title: &'static str,
     pub unit: Unit,
-    /// What there is of it; 0: the curve's own peak is its top.
+    /// Capacity, used as the top of the y-axis. If 0, the peak value is used.
     pub max: u64,
     pub value: fn(&UsageSample) -> u64,
 }
 
 impl Chart {
-    /// Draws it, with its newest value and its top in words.
+    /// Renders the chart, with the latest value and the capacity or peak in the caption.
     pub fn render(&self, samples: &[UsageSample]) -> Markup {
         let points: Vec<(i64, u64)> = samples
             .iter()
@@ -63,16 +63,18 @@ impl Chart {
         let label = format!("{}: {} {scale}", self.title, self.unit.format(newest));
         html! {
             figure {
-                figcaption { (self.title) " " b { (self.unit.format(newest)) } " " small { (scale) } }
+                figcaption { (self.title)
+                    " " b { (self.unit.format(newest)) } " " small { (scale) } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                     aria-label=(label) { path d=(path(&points, top)) {} }
-                small { (time(samples.first().and_then(|sample| sample.timestamp.as_ref()))) " ago" }
+                small { (time(samples.first().and_then(|sample| sample.timestamp.as_ref())))
+                    " ago" }
             }
         }
     }
 }
 
-/// The points as lines from left to right, with the highest value of each stretch, so that peaks stay.
+/// Builds the SVG path, downsampling to the maximum of each bucket to preserve peaks.
 fn path(points: &[(i64, u64)], top: u64) -> String {
     let (Some((first, _)), Some((last, _))) = (points.first(), points.last()) else {
         return String::new();

@@ -1,4 +1,4 @@
-//! The server: who is let in, and what each address answers.
+//! HTTP server of the web UI: authentication, routes and handlers.
 
 mod auth;
 mod budget;
@@ -45,34 +45,34 @@ use crate::view::View;
 use crate::view::format::fill_times;
 use crate::{logs, panel};
 
-/// A browser that sends no request for so long opens another connection when it has one.
+/// Idle timeout for a connection. Browsers reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Largest request head. Browsers also send the cookies of other servers on the same host.
+/// Maximum size of the request headers. Browsers also send the cookies of other servers on the same host.
 const MAX_HEADER_BYTES: usize = 32 << 10;
 
-/// Where a browser is.
+/// The browser's remote address.
 #[derive(Debug, Clone, Copy)]
 struct RemoteAddr(Option<SocketAddr>);
 
-/// Whether somebody who is logged in is being answered on a connection. Any other may have to make room.
+/// Whether a connection is serving an authenticated request. Other connections can be evicted.
 #[derive(Debug, Clone, Default)]
 pub struct Busy(pub Arc<AtomicBool>);
 
-/// What a server is made of.
+/// Web UI server configuration.
 pub struct ServerConfig {
-    /// By which the copy of the cluster is kept that all users see. Whoever may use the cluster may see it.
+    /// Connection used to sync the cluster cache. The cache is shared by all users, because every cluster user may read it.
     pub connection: Connection,
-    /// HOST:PORT by which browsers ask: somebody else may have given his own name to this address. With a `door`, the names
-    /// of the certificate apply instead.
+    /// Allowed `Host` header values (`HOST:PORT`), to prevent DNS rebinding. With an `authenticator`, the certificate's
+    /// names apply instead.
     pub hosts: Vec<String>,
-    /// Deploys stacks, if that is offered.
+    /// Stack deployer, if deployment is enabled.
     pub deploy: Option<Arc<dyn Deploy>>,
-    /// Lets clients of the cluster in, where the pages are served over TLS.
+    /// Authenticator for cluster clients, if the UI is served over TLS.
     pub authenticator: Option<Arc<dyn Authenticator>>,
 }
 
-/// A server of pages. Clones are the same one.
+/// The web UI server. Clones share the same state.
 #[derive(Clone)]
 pub struct Server(Arc<Inner>);
 
@@ -81,17 +81,17 @@ struct Inner {
     sessions: Sessions,
     challenges: Challenges,
     permits: Permits,
-    /// Counted apart, because a connection that has become a terminal is the server's no longer.
+    /// Counted separately, because the HTTP server no longer owns a connection after it is upgraded to a terminal.
     terminals: Permits,
     hosts: Vec<String>,
     deploy: Option<Arc<dyn Deploy>>,
     authenticator: Option<Arc<dyn Authenticator>>,
-    /// Name of the cookie: browsers do not tell the servers of one host apart.
+    /// Name of the session cookie. Randomized, because browsers share cookies among all ports of a host.
     cookie_name: String,
 }
 
 impl Server {
-    /// Nothing is asked of the cluster before somebody looks.
+    /// Creates a server. The cluster is not contacted until the first page is requested.
     pub fn new(config: ServerConfig) -> Self {
         let live = LiveViews::start(ClusterCache::start(config.connection));
         let cookie_name = format!("swarm-{}", &random_id()[..8]);
@@ -111,12 +111,12 @@ impl Server {
         }))
     }
 
-    /// The path that lets `user` in, once and soon.
+    /// Returns a short-lived, single-use login path for `user`.
     pub fn login_path(&self, user: User) -> String {
         format!("/login?key={}", self.0.sessions.issue_token(user))
     }
 
-    /// Answers a browser on its connection, which comes `from` there, until it ends.
+    /// Serves a browser connection from `remote_addr` until it closes.
     pub async fn serve_connection<S>(&self, stream: S, remote_addr: Option<SocketAddr>, busy: Busy)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -129,7 +129,7 @@ impl Server {
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
             .with_upgrades();
         if let Err(error) = serving.await {
-            tracing::debug!(%error, "the connection of a browser has ended");
+            tracing::debug!(%error, "web UI connection closed with an error");
         }
     }
 
@@ -234,7 +234,7 @@ struct LiveQuery {
     state: String,
 }
 
-/// Events with what changes on a page. A browser that connects again names the last one it has got.
+/// Streams the changes of a page as events. A reconnecting browser sends the ID of the last event it received.
 async fn live(
     State(server): State<Server>,
     Extension(user): Extension<User>,
@@ -250,7 +250,7 @@ fn last_event_id(headers: &HeaderMap) -> Option<&str> {
     headers.get("last-event-id")?.to_str().ok().filter(|id| !id.is_empty())
 }
 
-/// Sends events for as long as the user may have them.
+/// Streams events until the user's access is revoked.
 fn sse_response(user: User, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let events = events.take_until(Box::pin(user.revoked())).map(Ok::<_, io::Error>);
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(events)).into_response()
@@ -262,7 +262,7 @@ struct LogQuery {
     service: String,
     #[serde(default)]
     task: String,
-    /// The last line that the page has, if it connects again.
+    /// Timestamp of the last received line, when reconnecting.
     after: Option<i64>,
 }
 
@@ -293,7 +293,8 @@ async fn open_terminal(
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, HttpError> {
     let Some(permit) = server.0.terminals.try_acquire(&user.name) else {
-        let reason = format!("{MAX_PERMITS} terminals are open in your name: close one first");
+        let reason =
+            format!("limit of {MAX_PERMITS} open terminals reached; close a terminal first");
         return Ok(upgrade.on_upgrade(|socket| terminal::close(socket, reason)));
     };
     let target = {
@@ -301,7 +302,7 @@ async fn open_terminal(
         let task = cluster.tasks.get(&task).ok_or_else(HttpError::not_found)?;
         let container = task.status.as_ref().and_then(|status| status.container.as_ref());
         let container =
-            container.ok_or_else(|| HttpError::invalid("it has no container yet".into()))?;
+            container.ok_or_else(|| HttpError::invalid("task has no container yet".into()))?;
         let container_id = container.container_id.clone();
         ContainerRef { node_id: task.node_id.clone(), container_id }
     };
@@ -315,7 +316,7 @@ async fn open_terminal(
     }))
 }
 
-/// What a form says besides its action.
+/// Form data of a service action.
 #[derive(Deserialize)]
 struct ActionForm {
     #[serde(default)]
@@ -389,7 +390,7 @@ async fn asset(Path(name): Path<String>) -> Result<Response, HttpError> {
 }
 
 async fn not_found(_: Request) -> Response {
-    let text = "There is nothing at this address.";
+    let text = "The requested page does not exist.";
     (StatusCode::NOT_FOUND, Html(page::message_page("Not found", text))).into_response()
 }
 

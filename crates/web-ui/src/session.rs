@@ -1,6 +1,6 @@
-//! Sessions of the web UI, the same for the local and the TLS server. A session has two secrets. Its cookie authenticates page
-//! loads. Its page key is required for everything else, because browsers send cookies to every port of a host: the key is kept
-//! in local storage, which is private to one origin.
+//! Web UI sessions, used by both the local and the TLS server. A session has two secrets. The cookie authenticates page
+//! loads. The page key is required for all other requests, because browsers send cookies to every port of a host; the
+//! key is kept in local storage, which is private to one origin.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,40 +13,41 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 
-/// A key that nobody has used by then is worth nothing any more.
+/// Lifetime of an unused login token.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
-/// Nobody stays logged in who has not been seen for so long.
+/// Inactivity period after which a session expires.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
-/// Browsers that are logged in at the same time.
+/// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 256;
-/// Connections by which a user keeps his place, whoever else wants it: enough for several people with one client's file.
+/// Maximum number of connections per user that are protected from eviction. Allows several users to share one client
+/// certificate.
 pub const MAX_PERMITS: usize = 64;
-/// Between two looks whether somebody may stay who has something open.
+/// Interval for checking whether a user with open streams has been revoked.
 const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Somebody who is logged in.
+/// A logged-in user.
 #[derive(Clone)]
 pub struct User {
-    /// As the managers know him.
+    /// The user's name as registered with the managers.
     pub name: String,
-    /// Speaks with the managers in his name, so that they judge what he may do.
+    /// Connection that acts on behalf of the user, so that the managers authorize each call.
     pub connection: Connection,
     is_revoked: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl User {
-    /// Somebody who may stay for as long as there are pages.
+    /// Creates a user that is never revoked.
     pub fn new(name: String, connection: Connection) -> Self {
         Self { name, connection, is_revoked: Arc::new(|| false) }
     }
 
-    /// Has him sent away as soon as `is_refused` says so.
+    /// Sets the callback that determines whether the user's access has been revoked.
     #[must_use]
     pub fn with_revocation(self, is_revoked: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { is_revoked: Arc::new(is_revoked), ..self }
     }
 
-    /// Waits until he is to be sent away, to cut off what he has open.
+    /// Waits until the user's access is revoked. Used to close open streams.
     pub async fn revoked(self) {
         while !(self.is_revoked)() {
             sleep(REVOCATION_INTERVAL).await;
@@ -54,23 +55,23 @@ impl User {
     }
 }
 
-/// A key that opens nothing. Keys are too long to be guessed, so wrong ones keep nobody out.
+/// Error for an unknown or expired login token. Tokens are too long to guess, so failed attempts do not cause a lockout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this link was used already, or is too old")]
+#[error("the login link has expired or was already used")]
 pub struct InvalidToken;
 
-/// Counts the connections of each user that keep their place. Clones share them.
+/// Per-user count of protected connections. Clones share the same counts.
 #[derive(Clone, Default)]
 pub struct Permits(Arc<Mutex<HashMap<String, usize>>>);
 
-/// One of them, until it is dropped.
+/// A permit for one connection, released on drop.
 pub struct Permit {
     permits: Permits,
     name: String,
 }
 
 impl Permits {
-    /// One for the user of this name; `None` if he has enough.
+    /// Acquires a permit for the user `name`. Returns `None` if the user has reached the limit.
     pub fn try_acquire(&self, name: &str) -> Option<Permit> {
         let mut counts = self.0.lock();
         let count = counts.entry(name.to_owned()).or_default();
@@ -94,14 +95,14 @@ impl Drop for Permit {
     }
 }
 
-/// All who are logged in, or may be.
+/// Store of active sessions and pending login tokens.
 #[derive(Default)]
 pub struct Sessions(Mutex<SessionState>);
 
 #[derive(Default)]
 struct SessionState {
     tokens: HashMap<String, (User, Instant)>,
-    /// By cookie.
+    /// Sessions keyed by cookie.
     sessions: HashMap<String, Session>,
 }
 
@@ -140,7 +141,7 @@ fn is_same_secret(left: &str, right: &str) -> bool {
 }
 
 impl Sessions {
-    /// Makes a key that lets `user` in once.
+    /// Issues a one-time login token for `user`.
     pub fn issue_token(&self, user: User) -> String {
         let token = random_id();
         let mut state = self.0.lock();
@@ -176,7 +177,7 @@ impl Sessions {
         None
     }
 
-    /// Ends a session.
+    /// Closes a session.
     pub fn close(&self, cookie: &str) {
         self.0.lock().sessions.remove(cookie);
     }
@@ -200,7 +201,8 @@ impl SessionState {
         Credentials { cookie, page_key }
     }
 
-    /// The cookie of the session that makes room for another one: of whoever has most, so that he logs out nobody but himself.
+    /// Returns the cookie of the session to evict: the least recently used session of the user with the most sessions.
+    /// Repeated logins by one user therefore cannot evict other users.
     fn eviction_candidate(&self) -> Option<String> {
         let mut counts: HashMap<&str, usize> = HashMap::new();
         for Session { user, .. } in self.sessions.values() {
@@ -240,7 +242,7 @@ mod tests {
         let cookie = sessions.redeem_token(&first).unwrap().cookie;
         assert_eq!(sessions.user(&cookie).map(|user| user.name).as_deref(), Some("ann"));
         assert_eq!(sessions.redeem_token(&first), Err(InvalidToken));
-        assert!(sessions.user(&first).is_none(), "a key is no cookie");
+        assert!(sessions.user(&first).is_none(), "token should not be valid as a cookie");
         tokio::time::advance(TOKEN_LIFETIME).await;
         assert_eq!(sessions.redeem_token(&second), Err(InvalidToken));
         tokio::time::advance(SESSION_TIMEOUT).await;

@@ -1,4 +1,4 @@
-//! A terminal in a container: the browser's connection carries what is typed and shown, the node's engine runs the shell.
+//! Browser terminal: relays a WebSocket to a shell that the node's engine runs in a container.
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::Bytes;
@@ -13,23 +13,23 @@ use swarm_client::Client;
 use swarm_client::engine::EngineError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
-/// Bytes that are passed on at once.
+/// Size of the output buffer in bytes.
 const BUFFER_SIZE: usize = 16 << 10;
-/// Most rows and columns of a terminal.
+/// Maximum number of terminal rows or columns.
 const MAX_DIMENSION: u64 = 1000;
-/// The best shell that the container has.
+/// Runs `bash` if the container provides it, and `sh` otherwise.
 const SHELL_COMMAND: &str = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
-/// Longest text of a close frame (RFC 6455, section 5.5).
+/// Maximum length of a close frame's reason in bytes (RFC 6455, section 5.5).
 const MAX_CLOSE_REASON_LEN: usize = 123;
 
-/// The container that a terminal is for.
+/// Container in which a terminal is opened.
 #[derive(Debug, Clone)]
 pub struct ContainerRef {
     pub node_id: String,
     pub container_id: String,
 }
 
-/// Runs a shell there until it or the browser ends.
+/// Runs a shell in the container until the shell exits or the browser disconnects.
 pub async fn serve(mut socket: WebSocket, client: Client, container: ContainerRef) {
     let engine = ExecClient { client, node_id: container.node_id };
     let reason = match engine.start(&container.container_id).await {
@@ -42,11 +42,11 @@ pub async fn serve(mut socket: WebSocket, client: Client, container: ContainerRe
     close(socket, reason).await;
 }
 
-/// Ends the connection with a reason, which the page shows.
+/// Closes the WebSocket with a reason, which the web UI displays.
 pub async fn close(mut socket: WebSocket, mut reason: String) {
     swarm_api::sanitize::truncate_middle(&mut reason, MAX_CLOSE_REASON_LEN);
     let frame = CloseFrame { code: axum::extract::ws::close_code::NORMAL, reason: reason.into() };
-    // The browser may have gone first.
+    // The browser may have disconnected already.
     let _ = socket.send(Message::Close(Some(frame))).await;
 }
 
@@ -54,7 +54,7 @@ pub async fn close(mut socket: WebSocket, mut reason: String) {
 enum TerminalError {
     #[error("{0}")]
     Rejected(String),
-    #[error("the connection to the container was lost")]
+    #[error("lost connection to the container")]
     ConnectionLost,
 }
 
@@ -84,7 +84,7 @@ impl ExecClient {
         Ok((exec, TokioIo::new(stream)))
     }
 
-    /// Passes both ways on at the same time: a shell that writes much must not keep what is typed from it.
+    /// Copies input and output concurrently, so that heavy shell output cannot block keystrokes.
     async fn relay(&self, socket: &mut WebSocket, exec: &str, stream: TokioIo<Upgraded>) {
         let (mut output, mut input) = split(stream);
         let (mut sender, mut receiver) = socket.split();
@@ -106,7 +106,7 @@ impl ExecClient {
                         false
                     }
                     Message::Ping(_) | Message::Pong(_) => false,
-                    // The shell loses its terminal, and ends.
+                    // Closing the terminal causes the shell to exit.
                     Message::Close(_) => true,
                 };
                 if is_closed {
@@ -120,7 +120,7 @@ impl ExecClient {
         }
     }
 
-    /// Takes `COLUMNS ROWS`. A terminal of the wrong size is of use all the same.
+    /// Resizes the terminal to `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
     async fn resize(&self, exec: &str, size: &str) {
         let mut numbers = size.split(' ').map(|field| field.parse::<u64>().unwrap_or(0));
         let (Some(width @ 1..=MAX_DIMENSION), Some(height @ 1..=MAX_DIMENSION)) =
@@ -132,7 +132,7 @@ impl ExecClient {
         let _ = self.send(Method::POST, &path, &Value::Null, false).await;
     }
 
-    /// How the shell has ended, in words.
+    /// Returns a message that describes the shell's exit status.
     async fn exit_message(&self, exec: &str) -> String {
         let path = format!("/exec/{exec}/json");
         let inspect = match self.send(Method::GET, &path, &Value::Null, false).await {
@@ -140,8 +140,8 @@ impl ExecClient {
             Err(error) => return error.to_string(),
         };
         match inspect["ExitCode"].as_i64() {
-            Some(code) => format!("the shell has ended with {code}"),
-            None => "the connection to the container was lost".to_owned(),
+            Some(code) => format!("shell exited with code {code}"),
+            None => "lost connection to the container".to_owned(),
         }
     }
 
@@ -174,8 +174,9 @@ impl ExecClient {
             return Ok(response);
         }
         let error = read_json(response).await.unwrap_or_default();
-        let message =
-            error["message"].as_str().unwrap_or("the engine has refused it without a reason");
+        let message = error["message"]
+            .as_str()
+            .unwrap_or("request rejected by the engine without an error message");
         Err(TerminalError::Rejected(message.to_owned()))
     }
 }

@@ -1,5 +1,5 @@
-//! What pages show of the cluster, in parts that change one by one. Nothing here waits or reads a clock: the same cluster gives
-//! the same text, so that only changes are sent.
+//! Renders cluster state as HTML fragments that are updated independently. Rendering never blocks or reads the clock:
+//! equal state yields equal HTML, so only changes need to be sent.
 
 mod diff;
 mod events;
@@ -13,21 +13,21 @@ mod task;
 pub use self::diff::PageContent;
 use crate::cluster::Cluster;
 
-/// A page that follows the cluster.
+/// Page with live updates.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum View {
     Map,
     Services,
-    /// By its name, so that the page goes on with one that is made anew.
+    /// Identified by name, so that the page keeps working if the service is recreated.
     Service(String),
-    /// By its id: names may be taken twice.
+    /// Identified by ID, because hostnames are not unique.
     Node(String),
     Task(String),
     Events,
 }
 
 impl View {
-    /// The view at the path of a page.
+    /// Parses a URL path. Returns `None` if it matches no view.
     pub fn from_path(path: &str) -> Option<Self> {
         let mut segments = path.strip_prefix('/')?.split('/');
         let view = match (segments.next()?, segments.next()) {
@@ -42,7 +42,7 @@ impl View {
         segments.next().is_none().then_some(view)
     }
 
-    /// The path of its page. Names and ids need no encoding.
+    /// Returns the URL path. Names and IDs do not require percent-encoding.
     pub fn path(&self) -> String {
         match self {
             Self::Map => "/".to_owned(),
@@ -54,7 +54,7 @@ impl View {
         }
     }
 
-    /// What it shows of `cluster`.
+    /// Renders the view for `cluster`.
     pub fn render(&self, cluster: &Cluster) -> PageContent {
         match self {
             Self::Map => map::render(cluster),
@@ -66,7 +66,7 @@ impl View {
         }
     }
 
-    /// The title of its page.
+    /// Returns the page title.
     pub fn title(&self, cluster: &Cluster) -> String {
         match self {
             Self::Map => "Map".to_owned(),

@@ -1,15 +1,15 @@
-//! Measures WireGuard's cipher alone, which no stream through a tunnel can exceed. For benchmarks.
+//! Benchmarks the raw WireGuard cipher, which is the upper bound for the throughput of a single stream.
 
 use std::time::{Duration, Instant};
 
 use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
 
-/// Size of the packets in an underlay with an MTU of 1500 bytes.
+/// Packet size in bytes for an underlay MTU of 1500.
 const PACKET_SIZE: usize = 1440;
 const BUFFER_SIZE: usize = 2048;
 
-/// Bits per second that the calling thread encrypts and decrypts again, if it does nothing else.
+/// Measures the encrypt-and-decrypt throughput of the calling thread, in bits per second.
 pub fn rate(duration: Duration) -> f64 {
     let (mut initiator, mut responder) = session();
     let (mut encrypted, mut decrypted) = ([0; BUFFER_SIZE], [0; BUFFER_SIZE]);
@@ -27,7 +27,7 @@ pub fn rate(duration: Duration) -> f64 {
     (count * PACKET_SIZE * 8) as f64 / start.elapsed().as_secs_f64()
 }
 
-/// An IPv4 packet with the header fields that boringtun reads.
+/// Returns an IPv4 packet with the header fields that boringtun reads.
 fn packet() -> [u8; PACKET_SIZE] {
     let mut packet = [0; PACKET_SIZE];
     packet[0] = 0x45;
@@ -35,7 +35,7 @@ fn packet() -> [u8; PACKET_SIZE] {
     packet
 }
 
-/// Two ends with a session.
+/// Returns two tunnels with an established session.
 fn session() -> (Tunn, Tunn) {
     let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
     let [initiator, responder] = keys.map(StaticSecret::from);
@@ -43,7 +43,7 @@ fn session() -> (Tunn, Tunn) {
         (PublicKey::from(&initiator), PublicKey::from(&responder));
     let mut initiator = Tunn::new(initiator, responder_public, None, None, 1, None);
     let mut responder = Tunn::new(responder, initiator_public, None, None, 2, None);
-    // The messages are initiation, response, and the keepalive that confirms them.
+    // Exchange the initiation, the response and the confirming keepalive.
     let mut message =
         network_output(initiator.format_handshake_initiation(&mut [0; BUFFER_SIZE], false));
     for is_initiator in [false, true, false] {

@@ -1,5 +1,4 @@
-//! The daemon's end of the connection to `swarmd-wireguard`: one request and one answer at a time. A file descriptor may come
-//! with a request.
+//! Client for the `swarmd-wireguard` control socket. Requests are sequential and may carry a file descriptor.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -9,12 +8,12 @@ use std::time::Duration;
 
 use crate::protocol::{Request, Status};
 
-/// Name of the socket in its folder.
+/// File name of the control socket.
 const SOCKET: &str = "control.sock";
-/// An answer takes no longer than this.
+/// Response timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to the process.
+/// A connection to the tunnel process.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
@@ -26,7 +25,7 @@ impl Client {
         Ok(Self { stream: swarm_supervisor::connect(&socket_path(dir), TIMEOUT)? })
     }
 
-    /// Sends a request, with a file if it needs one, and waits for the answer.
+    /// Sends a request with an optional file descriptor and waits for the response.
     pub fn request(
         &mut self,
         request: &Request,
@@ -36,13 +35,13 @@ impl Client {
         Ok(swarm_supervisor::read(&mut self.stream)?.0)
     }
 
-    /// Waits until the process closes the connection, which it does when it ends.
+    /// Waits until the process exits and closes the connection.
     pub fn wait_exit(&mut self) {
         swarm_supervisor::wait_closed(&mut self.stream);
     }
 }
 
-/// Where the process that serves `dir` listens.
+/// Returns the path of the control socket in `dir`.
 pub(crate) fn socket_path(dir: &Path) -> PathBuf {
     dir.join(SOCKET)
 }

@@ -1,26 +1,26 @@
-//! Counters of packets and drops. They are relaxed atomics: no decision depends on them.
+//! Packet and drop counters. They use relaxed atomics because they are only informational.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::protocol;
 
-/// Why a frame or a datagram was dropped.
+/// Reason for dropping a frame or datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropReason {
-    /// The headers of a frame from the kernel contradict its length.
+    /// A frame from the kernel has headers that are inconsistent with its length.
     Malformed,
-    /// No node of the network has the destination's hardware address. Broadcasts and multicasts have none either.
+    /// The destination MAC address belongs to no node in the network. This includes broadcasts and multicasts.
     NoMember,
-    /// The destination's node is not in the mesh, or its keys are not known.
+    /// The destination node is not in the mesh, or its keys are not available.
     NoPeer,
     /// The UDP socket returned an error.
     NotSent,
-    /// The datagram is not WireGuard, or belongs to no known session or key.
+    /// The datagram is not WireGuard, or matches no session or key.
     Foreign,
-    /// An authentic frame has a source address that its sender does not have.
+    /// An authenticated frame has a source address that does not belong to its sender.
     Forged,
-    /// An authentic frame is for a network that this node does not have.
+    /// An authenticated frame is addressed to a network that does not exist on this node.
     NoNetwork,
     /// The TAP device returned an error.
     NotWritten,
@@ -37,7 +37,7 @@ const NAMES: [(DropReason, &str); 8] = [
     (DropReason::NotWritten, "not-written"),
 ];
 
-/// Numbers of drops by reason.
+/// Drop counters by reason.
 #[derive(Debug, Default)]
 pub struct DropCounters([AtomicU64; NAMES.len()]);
 
@@ -54,7 +54,7 @@ impl DropCounters {
     }
 }
 
-/// Packets and bytes in one direction.
+/// Packet and byte counters for one direction.
 #[derive(Debug, Default)]
 pub struct Counter {
     packets: AtomicU64,

@@ -1,5 +1,5 @@
-//! Frames between a TAP device and the network: `segment` splits the kernel's superframes into frames that fit the MTU,
-//! `coalesce` merges them again, `vxlan` encapsulates them. Pure.
+//! Frame processing between a TAP device and the network. `segment` splits GSO superframes into MTU-sized frames,
+//! `coalesce` merges them again and `vxlan` encapsulates them. Performs no I/O.
 
 pub mod checksum;
 pub mod coalesce;

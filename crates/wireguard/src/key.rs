@@ -1,5 +1,5 @@
-//! The keys of WireGuard: a node's private key, which never leaves the node, its public key, and the key that each pair of nodes
-//! derives from the cluster's secret (the preshared key of WireGuard).
+//! WireGuard key types: a node's private key, which never leaves the node, its public key, and the preshared key that
+//! each pair of nodes derives from the cluster secret.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use boringtun::x25519;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-/// Bytes of every key and secret.
+/// Length of all keys and secrets, in bytes.
 pub const LENGTH: usize = 32;
-/// Makes shared keys differ from anything else that is derived from the secret.
+/// Domain separation label for deriving preshared keys from the secret.
 const KDF_LABEL: &[u8] = b"swarm overlay tunnel pair 1";
 
-/// A private key. It is erased when dropped, and never printed.
+/// A private key. Zeroized on drop and redacted in debug output.
 #[derive(Clone, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
 pub struct PrivateKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
 
@@ -22,17 +22,17 @@ pub struct PrivateKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublicKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
 
-/// The key that two nodes share. It is erased when dropped.
+/// The preshared key of two nodes. Zeroized on drop.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop, Serialize, Deserialize)]
 pub struct SharedKey(#[serde(with = "hex_bytes")] [u8; LENGTH]);
 
 impl PrivateKey {
-    /// Makes a key of random bytes.
+    /// Creates a key from random bytes.
     pub fn new(random: [u8; LENGTH]) -> Self {
         Self(random)
     }
 
-    /// Its public key.
+    /// Returns the corresponding public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(x25519::PublicKey::from(&self.secret()).to_bytes())
     }
@@ -43,12 +43,12 @@ impl PrivateKey {
 }
 
 impl PublicKey {
-    /// None unless there are [`LENGTH`] bytes.
+    /// Creates a key from a slice. Returns `None` unless the slice has [`LENGTH`] bytes.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    /// The key's bytes.
+    /// Returns the raw key bytes.
     pub fn bytes(&self) -> &[u8; LENGTH] {
         &self.0
     }
@@ -59,10 +59,10 @@ impl PublicKey {
 }
 
 impl SharedKey {
-    /// Derives the key from the secret. Both nodes get the same one.
+    /// Derives the preshared key of two nodes from the cluster secret. The result is independent of the argument order.
     pub fn derive(secret: &[u8; LENGTH], first: &PublicKey, second: &PublicKey) -> Self {
         let (low, high) = if first <= second { (first, second) } else { (second, first) };
-        // This cannot fail: the secret has the length of a key of BLAKE2s.
+        // Infallible, because the secret has the BLAKE2s key length.
         let mut mac = Blake2sMac256::new((secret).into());
         mac.update(KDF_LABEL);
         mac.update(&low.0);
@@ -99,7 +99,7 @@ impl fmt::Display for PublicKey {
     }
 }
 
-/// Keys as hexadecimal text.
+/// Serializes keys as hexadecimal strings.
 mod hex_bytes {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};

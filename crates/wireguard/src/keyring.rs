@@ -1,6 +1,6 @@
-//! A node's own keys over time. A node makes a new key whenever the cluster's secret is replaced, and keeps the one before
-//! until the other nodes know the new one. Which key two nodes share follows from the epochs of their keys, so they need not
-//! negotiate it. Pure.
+//! Node key rotation. A node generates a new key whenever the cluster secret is rotated, and retains the previous key
+//! until the other nodes have received the new one. The preshared key of two nodes is determined by their key epochs, so
+//! no negotiation is needed.
 
 use std::time::Duration;
 
@@ -8,66 +8,67 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{LENGTH, PrivateKey, PublicKey, SharedKey};
 
-/// How long the previous key is kept at least: the other nodes learn of the new one through the managers.
+/// Minimum time to retain the previous key while the managers distribute the new one.
 pub const OVERLAP: Duration = Duration::from_secs(60);
-/// Most keys of a node, as many as the managers keep secrets.
+/// Maximum number of keys per node. Matches the number of secrets that the managers retain.
 const MAX_KEYS: usize = 3;
 
-/// One of a node's own keys.
+/// A key that belongs to this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OwnKey {
-    /// The private half.
+    /// The private key.
     pub private: PrivateKey,
-    /// Epoch of the secret that was the newest when the key was made.
+    /// Epoch of the newest secret when the key was generated.
     pub epoch: u64,
-    /// When it was made, in seconds since 1970.
+    /// Creation time, in seconds since the Unix epoch.
     pub created_at: u64,
 }
 
-/// The public half of a node's key.
+/// A node's public key and its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeKey {
-    /// The key itself.
+    /// The public key.
     pub public: PublicKey,
-    /// Epoch of the secret that was the newest when the key was made.
+    /// Epoch of the newest secret when the key was generated.
     pub epoch: u64,
 }
 
-/// The cluster's secret of one epoch.
+/// The cluster secret for one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Secret {
-    /// Rises by one each time the secret is replaced.
+    /// Incremented each time the secret is rotated.
     pub epoch: u64,
-    /// The secret itself.
+    /// The secret bytes.
     pub secret: zeroize::Zeroizing<[u8; LENGTH]>,
 }
 
-/// The epochs that the cluster has reached.
+/// Key rotation progress of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epochs {
-    /// Of the newest secret.
+    /// Epoch of the newest secret.
     pub newest: u64,
-    /// Of the newest key of the node that is furthest behind.
+    /// Epoch of the newest key of the node that is furthest behind.
     pub slowest_node: u64,
 }
 
-/// A node's own keys.
+/// This node's keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Keyring {
-    /// The newest key comes first.
+    /// Keys, newest first.
     pub keys: Vec<OwnKey>,
 }
 
 impl OwnKey {
-    /// The public half.
+    /// Returns the public key and its epoch.
     pub fn node_key(&self) -> NodeKey {
         NodeKey { public: self.private.public(), epoch: self.epoch }
     }
 }
 
 impl Keyring {
-    /// Makes a new key if there is a new secret. Drops the previous key after [`OVERLAP`], when all other nodes have a new key as
-    /// well: a node that reaches no manager keeps its connections. Returns whether anything has changed.
+    /// Generates a new key if there is a new secret. Drops the previous keys once [`OVERLAP`] has elapsed and all other
+    /// nodes have rotated too, so that a node without manager access keeps its connections. Returns whether the keyring
+    /// changed.
     pub fn rotate(
         &mut self,
         epochs: Epochs,
@@ -88,14 +89,14 @@ impl Keyring {
         self.keys.len() != before
     }
 
-    /// Whether all nodes that reach a manager know the newest key by now.
+    /// Returns whether enough time has passed for all connected nodes to receive the newest key.
     pub fn is_distributed(&self, now: u64) -> bool {
         self.keys.first().is_some_and(|key| now >= key.created_at + OVERLAP.as_secs())
     }
 }
 
-/// The key that the holders of two keys share. It is derived from the secret of the older key's epoch, which both nodes know.
-/// None if that secret was forgotten.
+/// Returns the preshared key for two node keys. It is derived from the secret of the older key's epoch, which both nodes
+/// have. Returns `None` if that secret has been discarded.
 pub fn shared_key(secrets: &[Secret], local: NodeKey, peer: NodeKey) -> Option<SharedKey> {
     let epoch = local.epoch.min(peer.epoch);
     let secret = secrets.iter().find(|s| s.epoch == epoch)?;
@@ -125,7 +126,7 @@ mod tests {
         assert!(!keyring.rotate(progress(2, 2), 10_059, || [4; LENGTH]));
         assert!(
             !keyring.rotate(progress(2, 1), 10_060, || [4; LENGTH]),
-            "a node has only the old key"
+            "old key should be retained while a peer has not rotated"
         );
         assert!(keyring.rotate(progress(2, 2), 10_060, || [4; LENGTH]));
         assert_eq!(epochs(&keyring), [2]);

@@ -1,16 +1,16 @@
-//! Encrypted overlay networks: standard VXLAN inside of standard WireGuard, in a process of its own (`swarmd-wireguard`) that
-//! keeps running when the daemon is restarted. The namespace of an encrypted network has a TAP device in place of a VXLAN
-//! device, and this process reads and writes its frames.
+//! Encrypted overlay networks using standard VXLAN inside standard WireGuard. Traffic is forwarded by a separate process
+//! (`swarmd-wireguard`) that keeps running across daemon restarts. An encrypted network's namespace has a TAP device
+//! instead of a VXLAN device, and this process reads and writes its frames.
 //!
-//! - [`protocol`]: the requests of the daemon and the answers of the process.
+//! - [`protocol`]: control requests and responses.
 //! - [`client`]: the daemon's connection to the process.
-//! - [`process`]: the threads that move packets between devices and the UDP socket.
-//! - [`frame`]: splits, merges and encapsulates frames; pure.
-//! - [`mesh`]: the WireGuard tunnels to the other nodes.
-//! - [`network`]: which node has a hardware address, and which source addresses a node may use; pure.
-//! - [`key`], [`keyring`]: a node's keys, and how they are rotated; pure.
+//! - [`process`]: threads that forward packets between TAP devices and the UDP socket.
+//! - [`frame`]: frame segmentation, coalescing and encapsulation.
+//! - [`mesh`]: WireGuard tunnels to the other nodes.
+//! - [`network`]: MAC address lookup and source address filtering.
+//! - [`key`], [`keyring`]: node keys and key rotation.
 //!
-//! The daemon makes the devices. This crate knows neither netlink nor the cluster.
+//! The daemon creates the devices. This crate does not depend on netlink or cluster state.
 #![forbid(unsafe_code)]
 
 pub mod cipher;
@@ -27,12 +27,12 @@ mod udp;
 
 pub use udp::max_gso_size;
 
-/// Bytes that WireGuard over UDP and IPv4 add to a packet.
+/// Per-packet overhead of WireGuard over UDP and IPv4, in bytes.
 pub const WIREGUARD_OVERHEAD: u32 = 20 + 8 + 32;
-/// Bytes that VXLAN over IPv4 adds to an inner packet.
+/// Per-packet overhead of VXLAN over IPv4, in bytes.
 pub const VXLAN_OVERHEAD: u32 = 20 + 8 + 8 + 14;
 
-/// The internet checksum (RFC 1071) of a header, in network order.
+/// Returns the Internet checksum (RFC 1071) of `header` in network byte order.
 pub fn checksum(header: &[u8]) -> [u8; 2] {
     frame::checksum::Sum::default().add_bytes(header).finish()
 }

@@ -1,6 +1,5 @@
-//! The other nodes and the WireGuard tunnels to them. A changed configuration keeps the sessions of all key pairs that stay.
-//! While there are several key pairs for a node, packets go by the best one that has a session, so no packet is lost when keys
-//! are rotated.
+//! Peers and their WireGuard tunnels. Reconfiguration preserves the sessions of all retained key pairs. If a peer has
+//! several key pairs, packets use the most preferred one with an established session, so key rotation loses no packets.
 
 mod peer;
 mod tunnel;
@@ -19,23 +18,23 @@ pub use self::tunnel::{Decrypted, OVERHEAD, Session, Tunnel};
 use crate::key::{PrivateKey, PublicKey};
 use crate::protocol;
 
-/// Number of handshakes a second above which a sender must prove that it has its address.
+/// Handshake rate above which senders must prove ownership of their address with a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 200;
-/// Indexes of tunnels have 24 bits: boringtun uses the lowest 8 of 32.
+/// Maximum tunnel index. boringtun reserves the low 8 bits of the 32-bit index.
 const MAX_INDEX: u32 = (1 << 24) - 1;
 
-/// One of this node's own keys.
+/// A local key and its handshake rate limiters.
 pub struct LocalKey {
     pub public: PublicKey,
     secret: StaticSecret,
     x25519_public: X25519PublicKey,
-    /// Limits handshakes before anything costly is done with them.
+    /// Rate-limits handshakes before any expensive processing.
     limiter: RateLimiter,
-    /// The limiter that boringtun checks once more. It never refuses anything.
+    /// No-op limiter for boringtun's redundant internal check.
     unlimited: Arc<RateLimiter>,
 }
 
-/// The tunnels of this node. Immutable: a new configuration makes a new one.
+/// This node's tunnels. Immutable: reconfiguration creates a new instance.
 #[derive(Default)]
 pub struct Mesh {
     pub digest: u64,
@@ -43,24 +42,24 @@ pub struct Mesh {
     pub address: Option<Ipv4Addr>,
     pub vxlan_port: u16,
     keys: Vec<Arc<LocalKey>>,
-    /// By node id. Nodes tell their addresses themselves, so an address does not identify a node.
+    /// Peers by node ID. Addresses are self-reported, so they cannot identify a node.
     peers: HashMap<String, Arc<Peer>>,
-    /// By index.
+    /// Tunnels by index.
     tunnels: HashMap<u32, (Arc<Peer>, Arc<Tunnel>)>,
 }
 
-/// Where a datagram belongs.
+/// Classification of an incoming datagram.
 pub enum Incoming {
-    /// To this tunnel.
+    /// The datagram belongs to this tunnel.
     Tunnel(Arc<Peer>, Arc<Tunnel>),
-    /// It is a handshake, and there are very many. This reply makes the sender prove that it has its address.
+    /// The datagram is a handshake that exceeded the rate limit. Contains the cookie reply to send.
     Cookie(Vec<u8>),
-    /// To no tunnel.
+    /// The datagram matches no tunnel.
     Unknown,
 }
 
 impl Mesh {
-    /// The mesh of a new configuration, which takes over tunnels from this one. `index` numbers new tunnels.
+    /// Builds a mesh for a new configuration, reusing existing tunnels. `index` allocates indexes for new tunnels.
     pub fn reconfigured(&self, desired: &protocol::Mesh, mut index: impl FnMut() -> u32) -> Self {
         let keys: Vec<_> = desired.keys.iter().map(|key| self.local_key(key)).collect();
         let mut mesh = Self {
@@ -89,17 +88,17 @@ impl Mesh {
         mesh
     }
 
-    /// All other nodes.
+    /// Returns all peers.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.peers.values()
     }
 
-    /// The node with this id.
+    /// Returns the peer with the given node ID.
     pub fn peer(&self, id: &str) -> Option<&Arc<Peer>> {
         self.peers.get(id)
     }
 
-    /// Begins a new second of the limits for handshakes.
+    /// Resets the per-second handshake counters.
     pub fn reset_limits(&self) {
         for key in &self.keys {
             key.limiter.reset_count();
@@ -107,7 +106,7 @@ impl Mesh {
         }
     }
 
-    /// Finds the tunnel that a datagram belongs to.
+    /// Finds the tunnel for an incoming datagram.
     pub fn incoming(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         let index = match Tunn::parse_incoming_packet(datagram) {
             Ok(Packet::PacketData(p)) => p.receiver_idx,
@@ -122,8 +121,8 @@ impl Mesh {
         }
     }
 
-    /// Finds the tunnel of a handshake, which names no index. Its first authentication code shows which of this node's keys it is
-    /// for, and the sender's key is encrypted in it.
+    /// Finds the tunnel for a handshake initiation, which has no receiver index. Its first MAC identifies the local key,
+    /// and its encrypted static key identifies the sender.
     fn incoming_handshake(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         for key in &self.keys {
             let mut cookie = [0; 64];
@@ -161,7 +160,7 @@ impl Mesh {
     }
 }
 
-/// The address and port at which a node receives, according to the managers.
+/// Returns the peer's endpoint as configured by the managers.
 fn configured_endpoint(peer: &protocol::Peer) -> SocketAddr {
     SocketAddr::V4(SocketAddrV4::new(peer.address, peer.port))
 }

@@ -1,5 +1,5 @@
-//! The nodes of one network: which of them has a hardware address, and which source addresses each may use. Nodes are told
-//! apart by their ids, which they cannot choose. Pure.
+//! Network membership: maps MAC addresses to nodes and validates each node's source addresses. Nodes are identified by
+//! ID, which they cannot choose.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use crate::frame::ethernet::{Mac, macs, source_ip};
 use crate::protocol;
 
-/// A network, indexed by what frames contain. Members are given by their positions in the table.
+/// A network, indexed for per-frame lookups. Map values are indexes into the member table.
 #[derive(Debug)]
 pub struct Network {
     pub vni: u32,
@@ -30,20 +30,20 @@ impl Network {
         Self { vni: table.vni, digest, by_node, by_mac, by_address, table }
     }
 
-    /// Id of the node that has this hardware address.
+    /// Returns the ID of the node that owns `mac`.
     pub fn node_by_mac(&self, mac: Mac) -> Option<&str> {
         let member = *self.by_mac.get(&mac)?;
         self.table.members.get(member).map(|member| member.node.as_str())
     }
 
-    /// A filter for frames from the node with the id `node`.
+    /// Returns a source address filter for frames from `node`.
     pub fn source_filter(&self, node: &str) -> SourceFilter<'_> {
         SourceFilter { network: self, from: self.by_node.get(node).copied(), last: None }
     }
 
-    /// Whether the member `from` may send with these source addresses: the hardware address must be the node's own, and the IP
-    /// address that of the node or of one of its containers. Every node may use the gateway's address. Addresses outside of the
-    /// network are those of clients of published ports.
+    /// Returns whether member `from` may use these source addresses. The MAC address must be the node's, and the IP
+    /// address must belong to the node, one of its containers or the gateway. Transit networks also allow unassigned
+    /// addresses, which belong to clients of published ports.
     fn allows(&self, from: usize, (mac, source): (Mac, IpAddr)) -> bool {
         if self.by_mac.get(&mac) != Some(&from) {
             return false;
@@ -58,18 +58,18 @@ impl Network {
     }
 }
 
-/// Checks the source addresses of frames from one node. Most frames have the same ones as the frame before, and are not looked up
-/// again.
+/// Validates the source addresses of frames from one node. Caches the last result, because consecutive frames usually
+/// have the same source.
 pub struct SourceFilter<'a> {
     network: &'a Network,
-    /// None if the node is not in the network.
+    /// Member index, or `None` if the node is not in the network.
     from: Option<usize>,
-    /// The last source addresses that were allowed.
+    /// Most recently allowed source addresses.
     last: Option<(Mac, IpAddr)>,
 }
 
 impl SourceFilter<'_> {
-    /// Whether the node may send this frame.
+    /// Returns whether the node may send `frame`.
     pub fn allows(&mut self, frame: &[u8]) -> bool {
         let (Some((_, mac)), Some(source)) = (macs(frame), source_ip(frame)) else { return false };
         if self.last == Some((mac, source)) {
@@ -83,7 +83,7 @@ impl SourceFilter<'_> {
     }
 }
 
-/// Neighbour discovery of the node itself uses link-local addresses.
+/// Link-local addresses are allowed because nodes use them for neighbor discovery.
 fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(a) if a.is_unicast_link_local())
 }
@@ -119,19 +119,19 @@ mod tests {
         let network = network(false);
         let mut filter = network.source_filter("node1");
         assert!(filter.allows(&frame(1, [10, 0, 1, 11])));
-        assert!(filter.allows(&frame(1, [10, 0, 1, 1])), "the gateway is everywhere");
+        assert!(filter.allows(&frame(1, [10, 0, 1, 1])), "every node may use the gateway address");
         for (reason, frame) in [
-            ("a container of another node", frame(1, [10, 0, 1, 12])),
-            ("nobody's address", frame(1, [10, 0, 1, 99])),
-            ("an address outside", frame(1, [8, 8, 8, 8])),
-            ("another node's device", frame(2, [10, 0, 1, 11])),
-            ("half a frame", vec![0; 20]),
+            ("container on another node", frame(1, [10, 0, 1, 12])),
+            ("unassigned address", frame(1, [10, 0, 1, 99])),
+            ("external address", frame(1, [8, 8, 8, 8])),
+            ("MAC address of another node", frame(2, [10, 0, 1, 11])),
+            ("truncated frame", vec![0; 20]),
         ] {
             assert!(!filter.allows(&frame), "{reason}");
         }
         assert!(
             !network.source_filter("node3").allows(&frame(1, [10, 0, 1, 11])),
-            "a node that is not in it"
+            "frame from a non-member should be rejected"
         );
     }
 

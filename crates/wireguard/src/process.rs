@@ -1,6 +1,6 @@
-//! The process `swarmd-wireguard`: its state, and how it handles requests of the daemon. Its threads are the workers, which move
-//! packets, one for timers, one that accepts connections of the daemon, and one for each of these connections. They share a
-//! configuration that never changes: a request replaces it as a whole.
+//! State and request handling of the `swarmd-wireguard` process. It runs packet workers, a timer thread, a control
+//! socket listener and one thread per control connection. The threads share an immutable configuration that requests
+//! replace atomically.
 
 mod listen;
 mod receive;
@@ -30,46 +30,46 @@ use crate::network::Network;
 use crate::protocol::{self, NetworkStatus, Request, Status};
 use crate::udp;
 
-/// Locked as long as the process runs, so that there is only one.
+/// Lock file, held for the lifetime of the process to ensure a single instance.
 const LOCK_FILE: &str = "lock";
 
-/// Why the process could not start.
+/// Errors that prevent the process from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// Another process serves the directory.
-    #[error("another swarmd-wireguard serves {0}")]
+    /// Another instance is already using the directory.
+    #[error("another swarmd-wireguard instance is already running in {0}")]
     AlreadyRunning(String),
-    /// The operating system refused an operation.
-    #[error("{operation}: {source}")]
+    /// A system call failed.
+    #[error("failed to {operation}: {source}")]
     System {
-        /// The operation and its object.
+        /// The operation that failed and its target.
         operation: String,
         source: io::Error,
     },
 }
 
-/// The state of the process, which all threads share.
+/// Process state shared by all threads.
 pub(crate) struct Process {
     config: ArcSwap<Config>,
     taps: ArcSwap<HashMap<u32, Arc<Tap>>>,
     socket: ArcSwapOption<UdpSocket>,
     workers: Workers,
     pub drops: DropCounters,
-    /// Index of the last tunnel.
+    /// Most recently allocated tunnel index.
     index: Mutex<u32>,
-    // Locked while a request changes something.
+    // Serializes configuration changes.
     update_lock: Mutex<()>,
     stopped: AtomicBool,
 }
 
-/// What the daemon has configured.
+/// Configuration received from the daemon.
 #[derive(Default)]
 pub(crate) struct Config {
     pub mesh: Arc<Mesh>,
     pub networks: HashMap<u32, Arc<Network>>,
 }
 
-/// Serves the daemon, whose requests come by a socket in `dir`, until it requests the end. Blocks.
+/// Serves daemon requests on the control socket in `dir`. Blocks until a stop request is received.
 pub fn run(dir: &Path) -> Result<(), ProcessError> {
     let system = |operation: &str| {
         let operation = format!("{operation} {}", dir.display());
@@ -78,11 +78,11 @@ pub fn run(dir: &Path) -> Result<(), ProcessError> {
     std::fs::create_dir_all(dir).map_err(system("create"))?;
     let _lock = lock(dir)?;
     let listener = listen::listen(dir).map_err(system("listen in"))?;
-    let process = Process::new().map_err(system("prepare the workers of"))?;
+    let process = Process::new().map_err(system("initialize workers for"))?;
     let process = Arc::new(process);
-    Workers::start(&process).map_err(system("start the workers of"))?;
+    Workers::start(&process).map_err(system("start workers for"))?;
     let timer_process = process.clone();
-    spawn("timers", move || timers::run(&timer_process)).map_err(system("start the timers of"))?;
+    spawn("timers", move || timers::run(&timer_process)).map_err(system("start timers for"))?;
     listen::serve(dir, listener, &process).map_err(system("listen in"))?;
     Ok(())
 }
@@ -116,7 +116,7 @@ impl Process {
             socket: ArcSwapOption::empty(),
             workers: Workers::new()?,
             drops: DropCounters::default(),
-            // Random, because other nodes may still send to the tunnels of an earlier process.
+            // Start at a random index, because peers may still send to the tunnels of a previous process.
             index: Mutex::new(rand::random()),
             update_lock: Mutex::new(()),
             stopped: AtomicBool::new(false),
@@ -139,7 +139,7 @@ impl Process {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    /// Removes a device that was deleted.
+    /// Removes a TAP device that was deleted from the kernel.
     fn remove_deleted_tap(&self, tap: &Tap) {
         let _guard = self.update_lock.lock();
         self.workers.remove_tap(tap.vni, &tap.file);
@@ -151,7 +151,7 @@ impl Process {
         }
     }
 
-    /// Handles a request of the daemon. `file` came with it.
+    /// Handles a daemon request and the file descriptor that accompanied it.
     pub fn handle(&self, request: Request, file: Option<OwnedFd>) -> Status {
         let error = match request {
             Request::Status => None,
@@ -166,7 +166,7 @@ impl Process {
             }
             Request::Tap { vni, device } => match file {
                 Some(file) => self.set_tap((vni, device), file).err().map(|e| e.to_string()),
-                None => Some("the request came without the device".to_owned()),
+                None => Some("request is missing the TAP file descriptor".to_owned()),
             },
             Request::Stop => {
                 self.stopped.store(true, Ordering::Relaxed);
@@ -205,7 +205,7 @@ impl Process {
             let with_port = |e: io::Error| {
                 io::Error::new(
                     e.kind(),
-                    format!("UDP port {} of encrypted networks: {e}", desired.port),
+                    format!("failed to bind UDP port {} for encrypted networks: {e}", desired.port),
                 )
             };
             let socket = Arc::new(udp::bind(desired.port).map_err(with_port)?);

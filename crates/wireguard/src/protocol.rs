@@ -1,5 +1,5 @@
-//! The requests of the daemon and the answers of the process, which are sent as JSON. The process answers with digests of what it
-//! has, so that the daemon sends only what differs. Fields keep the names in JSON that earlier versions gave them.
+//! JSON control protocol between the daemon and the WireGuard process. Responses contain digests of the current
+//! configuration, so that the daemon only sends changes.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -10,143 +10,143 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::{PrivateKey, PublicKey, SharedKey};
 
-/// The version of these messages. A process of another version is replaced.
+/// Protocol version. The daemon replaces a process that reports a different version.
 pub const VERSION: u32 = 2;
 
-/// A request of the daemon.
+/// A control request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Asks for the status only.
+    /// Returns the status without changing anything.
     Status,
-    /// Sets the other nodes and the keys.
+    /// Configures the peers and keys.
     Mesh(Mesh),
-    /// Sets one network.
+    /// Creates or updates a network.
     Network(Network),
     /// Removes a network.
     RemoveNetwork { vni: u32 },
-    /// Hands over the TAP device of a network, whose index is `device`. Its file descriptor comes with the request.
+    /// Passes the TAP device for a network. `device` is the interface index; the file descriptor is attached to the request.
     Tap { vni: u32, device: u32 },
-    /// Ends the process.
+    /// Stops the process.
     Stop,
 }
 
-/// The answer to every request.
+/// Process status, returned in response to every request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// The process's [`VERSION`].
+    /// Protocol [`VERSION`] implemented by the process.
     pub version: u32,
-    /// Digest of its [`Mesh`]; 0 if it has none.
+    /// Digest of the current [`Mesh`], or 0 if not configured.
     pub mesh: u64,
     /// Networks by VNI.
     pub networks: BTreeMap<u32, NetworkStatus>,
-    /// Peers by node id.
+    /// Peers by node ID.
     pub peers: BTreeMap<String, PeerStatus>,
-    /// Frames dropped since the process began, by reason.
+    /// Number of frames dropped since startup, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Why the request was refused.
+    /// Error message, if the request was rejected.
     pub error: Option<String>,
 }
 
-/// The state of one network.
+/// Status of a single network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkStatus {
-    /// Digest of its [`Network`]; 0 if the process has none.
+    /// Digest of the current [`Network`], or 0 if not configured.
     pub digest: u64,
-    /// Index of its TAP device; 0 if the process has none.
+    /// Interface index of the TAP device, or 0 if not attached.
     pub device: u32,
 }
 
-/// The state of the tunnel to another node.
+/// Status of the tunnel to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// The address and port that the node has sent from last, or is expected to.
+    /// Most recent source address and port of the peer, or the configured endpoint.
     pub endpoint: String,
-    /// This node's and the other node's key that are in use; none without a session.
+    /// Local and remote public keys of the active session, if any.
     pub keys: Option<(PublicKey, PublicKey)>,
     /// Seconds since the last handshake.
     pub handshake_age: Option<u64>,
-    /// Packets to the node.
+    /// Traffic sent to the peer.
     pub sent: TrafficCounters,
-    /// Packets from the node.
+    /// Traffic received from the peer.
     pub received: TrafficCounters,
 }
 
-/// Packets and bytes.
+/// Packet and byte counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficCounters {
-    /// Number of packets as they are sent, after segmentation.
+    /// Number of packets on the wire, after segmentation.
     pub packets: u64,
-    /// Bytes of the frames in the network.
+    /// Total size of the overlay frames in bytes.
     pub bytes: u64,
 }
 
-/// This node and the other nodes.
+/// WireGuard configuration for the local node and its peers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Mesh {
-    /// UDP port to receive on.
+    /// UDP listen port.
     pub port: u16,
-    /// This node's data-path address. VXLAN packets inside of tunnels have it as their source.
+    /// Local data path address, used as the source address of tunneled VXLAN packets.
     pub address: Ipv4Addr,
-    /// UDP port of VXLAN inside of tunnels.
+    /// UDP port for tunneled VXLAN packets.
     pub vxlan_port: u16,
-    /// This node's keys.
+    /// Private keys of the local node.
     pub keys: Vec<PrivateKey>,
-    /// The other nodes.
+    /// Remote nodes.
     pub peers: Vec<Peer>,
 }
 
-/// Another node.
+/// A remote node in the mesh.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Node id.
+    /// Node ID.
     pub id: String,
-    /// Its data-path address.
+    /// Data path address.
     pub address: Ipv4Addr,
-    /// UDP port on which it receives, unless it sends from another one.
+    /// UDP listen port. Overridden if the peer sends from a different port.
     pub port: u16,
-    /// The pairs of keys that may be used, the best first.
+    /// Allowed key pairs, in order of preference.
     #[serde(rename = "links")]
     pub key_pairs: Vec<KeyPair>,
 }
 
-/// A key of this node and one of another node.
+/// Keys for a session between the local node and a peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeyPair {
-    /// This node's key.
+    /// Local public key.
     pub local: PublicKey,
-    /// The other node's key.
+    /// Remote public key.
     pub peer: PublicKey,
-    /// The key that both nodes derive from the cluster's secret.
+    /// Preshared key, derived from the cluster secret by both nodes.
     #[serde(rename = "shared")]
     pub shared_key: SharedKey,
 }
 
-/// One network.
+/// Configuration of an overlay network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     /// VXLAN network identifier.
     pub vni: u32,
-    /// Addresses of the gateway, which every node has.
+    /// Gateway addresses, identical on every node.
     pub gateways: Vec<IpAddr>,
-    /// Whether source addresses outside of the network are allowed, which clients of published ports have.
+    /// Whether to allow source addresses outside the network, as required for clients of published ports.
     pub transit: bool,
-    /// The other nodes of the network.
+    /// Remote nodes attached to the network.
     pub members: Vec<Member>,
 }
 
-/// Another node in a network.
+/// A remote node attached to a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Id of the node.
+    /// Node ID.
     pub node: String,
-    /// Hardware address of its device.
+    /// MAC address of the node's interface.
     pub mac: [u8; 6],
-    /// Addresses in the network of the node and of its containers.
+    /// IP addresses assigned to the node and its containers on this network.
     #[serde(rename = "owns")]
     pub addresses: Vec<IpAddr>,
 }
 
-/// A digest of a value, the same in every version of the program (FNV-1a of its JSON). It is never 0.
+/// Computes the FNV-1a hash of the JSON encoding of `value`. The result is stable across versions and is never 0.
 pub fn digest(value: &impl Serialize) -> u64 {
     struct Writer(FnvHasher);
     impl std::io::Write for Writer {
@@ -160,7 +160,7 @@ pub fn digest(value: &impl Serialize) -> u64 {
         }
     }
     let mut writer = Writer(FnvHasher::default());
-    // These values can always be written as JSON, and the writer never fails.
+    // Serializing these types cannot fail, and the writer is infallible.
     let _ = serde_json::to_writer(&mut writer, value);
     writer.0.finish().max(1)
 }

@@ -1,4 +1,4 @@
-//! The UDP socket of all tunnels. Datagrams of the same size are sent in one call (UDP GSO) and received in one (UDP GRO).
+//! UDP socket shared by all tunnels. Uses UDP GSO and GRO to send and receive multiple equally sized datagrams per system call.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
@@ -11,28 +11,28 @@ use nix::sys::socket::{
     sockopt,
 };
 
-/// Most datagrams in one call (`UDP_MAX_SEGMENTS` of the oldest kernels).
+/// Maximum number of datagrams per system call (`UDP_MAX_SEGMENTS` on the oldest kernels).
 const MAX_SEGMENTS: usize = 64;
-/// Most bytes in one call, which is also the most that one UDP datagram holds.
+/// Maximum number of bytes per system call, equal to the maximum UDP payload size.
 const MAX_BATCH_BYTES: usize = 65_507;
-/// Bytes of the headers of IPv4 and UDP.
+/// Combined size of the IPv4 and UDP headers in bytes.
 const UDP_HEADERS: u32 = 20 + 8;
-/// Bytes of the headers of IPv4 and TCP with timestamps.
+/// Combined size of the IPv4 and TCP headers in bytes, including the timestamp option.
 const TCP_HEADERS: u32 = 20 + 32;
-/// Bytes of a superframe that the kernel reserves for headers (`MAX_TCP_HEADER`), plus one.
+/// Header space that the kernel reserves in a GSO frame (`MAX_TCP_HEADER`), plus one byte.
 const KERNEL_HEADROOM: u32 = 321;
-/// Size of the socket's buffers, which hold what a fast link receives in some milliseconds.
+/// Socket buffer size in bytes. Large enough for a few milliseconds of traffic on a fast link.
 const SOCKET_BUFFER_SIZE: usize = 8 << 20;
 
-/// Size of the largest superframe whose segments can be sent in one call, in a network with this MTU. Larger ones take several
-/// calls.
+/// Returns the maximum size of a GSO frame that can be sent in a single system call for the given MTU. Larger frames
+/// require multiple calls.
 pub fn max_gso_size(mtu: u32) -> u32 {
     let datagram = mtu + crate::VXLAN_OVERHEAD + crate::WIREGUARD_OVERHEAD - UDP_HEADERS;
     let segments = (MAX_BATCH_BYTES as u32 / datagram).min(MAX_SEGMENTS as u32);
     segments * (mtu - TCP_HEADERS) + KERNEL_HEADROOM
 }
 
-/// Datagrams that are sent in one call. Each has `size` bytes, and the last one may have fewer.
+/// A range of datagrams sent in a single system call. All datagrams are `size` bytes long, except that the last may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GsoBatch {
     pub start: usize,
@@ -40,16 +40,16 @@ pub struct GsoBatch {
     pub size: usize,
 }
 
-/// Groups consecutive datagrams of one buffer into as few calls as possible.
+/// Groups consecutive datagrams in a buffer into the minimum number of batches.
 #[derive(Debug, Default)]
 pub struct GsoBatches {
     batches: Vec<GsoBatch>,
-    /// Whether the last batch may grow.
+    /// Whether the last batch can be extended.
     is_open: bool,
 }
 
 impl GsoBatches {
-    /// Adds the next datagram of the buffer.
+    /// Appends the datagram at offset `start` in the buffer.
     pub fn add(&mut self, start: usize, length: usize) {
         let end = start + length;
         if let Some(batch) = self.batches.last_mut() {
@@ -74,22 +74,22 @@ impl GsoBatches {
     }
 }
 
-/// Opens the socket on all addresses of the host. The route to another node decides which one is the source.
+/// Binds the socket to the wildcard address. The kernel selects the source address based on the route to the peer.
 pub fn bind(port: u16) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
     setsockopt(&socket, sockopt::UdpGroSegment, &true)?;
     let force_result = setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER_SIZE)
         .and_then(|()| setsockopt(&socket, sockopt::SndBufForce, &SOCKET_BUFFER_SIZE));
     if force_result.is_err() {
-        // Without privileges, the system limits the buffers.
+        // Unprivileged fallback: the buffer sizes are capped by the system limits.
         setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BUFFER_SIZE)?;
         setsockopt(&socket, sockopt::SndBuf, &SOCKET_BUFFER_SIZE)?;
     }
     Ok(socket)
 }
 
-/// Sends datagrams of `size` bytes each, the last of which may be shorter. Sends them one by one if the kernel refuses them as a
-/// batch. Returns whether all were sent.
+/// Sends `bytes` as datagrams of `size` bytes; the last may be shorter. Falls back to individual sends if the kernel
+/// rejects the batch. Returns whether all datagrams were sent.
 pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bool {
     let SocketAddr::V4(to) = to else { return false };
     let address = SockaddrIn::from(to);
@@ -102,7 +102,8 @@ pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bo
         match sendmsg(socket.as_raw_fd(), &parts, &control, flags, Some(&address)) {
             Ok(_) => return true,
             Err(Errno::ENOBUFS | Errno::ENETUNREACH | Errno::EHOSTUNREACH) => return false,
-            // The route has a smaller MTU, or the device computes no checksums. Single datagrams can be fragmented.
+            // The route MTU is too small or the device does not support checksum offload. Individual datagrams can still
+            // be fragmented.
             Err(_) => {}
         }
     }
@@ -113,17 +114,17 @@ pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bo
     all_sent
 }
 
-/// Datagrams of one sender that were received in one call.
+/// A batch of datagrams received from a single sender.
 #[derive(Clone, Copy, Debug)]
 pub struct GroBatch {
-    /// Bytes of all datagrams.
+    /// Total length in bytes.
     pub length: usize,
-    /// Bytes of each datagram but the last, which may be shorter.
+    /// Datagram size in bytes. The last datagram may be shorter.
     pub size: usize,
     pub from: SocketAddr,
 }
 
-/// Receives datagrams into the buffer, if there are any.
+/// Receives datagrams into `buffer` without blocking. Returns `None` if no data is available.
 pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBatch>> {
     let mut control = cmsg_space!(i32);
     let mut parts = [IoSliceMut::new(buffer)];

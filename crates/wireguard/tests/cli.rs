@@ -1,4 +1,4 @@
-//! Starts the program by hand.
+//! Tests invoking the binary directly.
 
 use std::process::Command;
 

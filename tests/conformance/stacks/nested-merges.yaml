@@ -1,5 +1,5 @@
 # expect: {"ok": true, "services": {"web": {"image": "registry.example.com/shop:nightly", "command": ["serve", "web"], "entrypoint": ["/init"], "env": {"ROOTS": "/etc/ssl/roots.pem", "CURL_ROOTS": "/etc/ssl/roots.pem"}}, "worker": {"command": ["serve", "worker"], "env": {"ROOTS": "/etc/ssl/roots.pem"}}, "proxy": {"ports": ["ingress 9000:80/tcp"]}}}
-# Maps are merged into what is merged itself; numbers come from variables, and one variable has no value.
+# Covers nested merge keys, numbers interpolated from variables, and a variable without a value.
 x-again: &again
   restart: unless-stopped
 x-ready: &ready

@@ -9,6 +9,6 @@ services:
       - "9090-9091:8080-8081"
       - "6060:6060/udp"
       - {target: 7003, published: 7003}
-      # Numbers of base 60 to some readers.
+      # Some YAML parsers interpret these as base-60 numbers.
       - 2222:22
       - 56:56

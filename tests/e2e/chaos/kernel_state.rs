@@ -1,5 +1,5 @@
-//! Compares a network according to the managers with the kernel of each node: names, routes, virtual addresses and their
-//! backends. The kernel is read by tools of the operating system.
+//! Compares the managers' view of a network with each node's kernel state: DNS records, routes, VIPs and their backends.
+//! Kernel state is read with standard system tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,23 @@ use support::{Cluster, eventually};
 
 type Addresses = BTreeSet<String>;
 
-/// The network according to the managers.
+/// Network state as reported by the managers.
 struct ExpectedState {
     id: String,
-    /// The virtual address of each service, and the addresses of its tasks with their nodes.
+    /// For each service, its VIP and a map from task address to node.
     services: BTreeMap<String, (String, BTreeMap<String, String>)>,
-    /// Addresses of nodes in the network.
+    /// Each node's address on the network.
     nodes: BTreeMap<String, String>,
 }
 
-/// Waits until the kernel of every node has what the managers want. Panics with all differences.
+/// Waits until every node's kernel state matches the managers' state. Panics with all differences on timeout.
 pub fn check(cluster: &Cluster, services: &[String]) {
-    eventually("every node knows what the managers know", || {
+    eventually("kernel state matches the managers on every node", || {
         let expected = ExpectedState::read(cluster);
-        assert!(services.iter().all(|name| expected.services.contains_key(name)), "all are there");
+        assert!(
+            services.iter().all(|name| expected.services.contains_key(name)),
+            "all services should be on the network"
+        );
         let nodes = cluster.lab().nodes().iter().map(|host| host.name.as_str());
         let mismatches: Vec<String> =
             nodes.flat_map(|node| expected.differences(cluster, node)).collect();
@@ -54,8 +57,7 @@ impl ExpectedState {
         let mut mismatches = Vec::new();
         let mut compare = |label: String, expected: &Addresses, actual: &Addresses| {
             if expected != actual {
-                mismatches
-                    .push(format!("{node}: {label}: {actual:?}, the managers say {expected:?}"));
+                mismatches.push(format!("{node}: {label}: got {actual:?}, expected {expected:?}"));
             }
         };
         let client = cluster.container("client", node);
@@ -76,7 +78,7 @@ impl ExpectedState {
         mismatches
     }
 
-    /// Routes as `ADDRESS via GATEWAY` to containers of other nodes, and as `ADDRESS` to those of this node.
+    /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for local ones.
     fn routes(&self, node: &str) -> Addresses {
         let tasks = self.services.values().flat_map(|(_, tasks)| tasks);
         let to = |(address, host): (&String, &String)| {
@@ -96,7 +98,7 @@ fn run_in_netns(cluster: &Cluster, node: &str, network: &str, line: &str) -> Str
     cluster.on_host(node, &format!("nsenter --net={pin} {line}")).ok()
 }
 
-/// The backends of each virtual address, according to the rules of the kernel.
+/// Returns the backends of each VIP according to the nftables rules.
 fn vip_backends(cluster: &Cluster, node: &str, network: &str) -> BTreeMap<String, Addresses> {
     let rules = run_in_netns(cluster, node, network, "nft list table ip swarmd");
     let mut vips: BTreeMap<String, Addresses> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A client on every node that requests all services by their names, one after the other, and records the results.
+//! Load generator: a client on every node requests each service by name in turn and records the results.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -11,23 +11,23 @@ use parking_lot::Mutex;
 use support::{Cluster, Container};
 use swarm_dns::stub::SERVER;
 
-/// How long a request may take, as in usual programs.
+/// Request timeout, chosen to match typical clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two requests of a client, as the cluster needs the processors too.
+/// Delay between a client's requests, which leaves CPU time for the cluster.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A period during which a node was cut off.
+/// An interval during which a node was partitioned.
 #[derive(Debug)]
 pub struct Partition {
     pub node: &'static str,
     pub started: Instant,
-    /// The link was certainly down from then on. Just before that, some packets may have passed.
+    /// Time from which the link was definitely down. Packets may have passed shortly before.
     pub isolated: Instant,
     pub healed: Instant,
 }
 
-/// All clients.
+/// The clients and their recorded requests.
 pub struct Load {
     clients: Vec<Container>,
     services: Vec<String>,
@@ -43,7 +43,7 @@ struct Request {
     outcome: Result<(), Failure>,
 }
 
-/// The reason why a request has failed.
+/// Cause of a failed request.
 #[derive(Debug, Clone)]
 struct Failure {
     stage: Stage,
@@ -52,34 +52,34 @@ struct Failure {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The name has no address.
+    /// DNS resolution failed.
     Resolve,
     /// The connection was refused or timed out.
     Connect,
-    /// The connection ended before the answer.
+    /// The connection closed before the response arrived.
     Response,
-    /// Another service has answered.
+    /// The response came from a different service.
     WrongService,
 }
 
-/// The results of all requests.
+/// Summary of all requests.
 pub struct Report {
     total: usize,
-    /// Failures that no cut explains.
+    /// Highest latency among successful requests that no partition affected.
     slowest: Duration,
-    /// Failures between nodes of which one was cut off.
+    /// Number of failures explained by a partition.
     partitioned: usize,
     pub failed: Vec<String>,
 }
 
 impl Load {
-    /// Makes clients of the containers of the service `client`.
+    /// Uses the containers of the `client` service as clients.
     pub fn new(cluster: &Cluster, services: &[String]) -> Self {
         let clients = cluster.service_containers("client");
         Self { clients, services: services.to_vec(), requests: Mutex::default() }
     }
 
-    /// Sends requests until `over`.
+    /// Sends requests until `stop` is set.
     pub fn run<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, stop: &'scope AtomicBool) {
         for client in &self.clients {
             scope.spawn(|| client.in_network(|| self.run_client(&client.node, stop)));
@@ -101,7 +101,7 @@ impl Load {
         }
     }
 
-    /// The results of the requests, given the periods during which nodes were cut off.
+    /// Summarizes the requests, taking `partitions` into account.
     pub fn report(&self, partitions: &[Partition]) -> Report {
         let requests = self.requests.lock();
         let (mut partitioned, mut failed) = (0, Vec::new());
@@ -134,8 +134,8 @@ impl Load {
 }
 
 impl Request {
-    /// Whether a cut explains the failure: the client was cut off, or the cut began during the request. A wrong answer is never
-    /// explained.
+    /// Returns whether a partition explains the failure: the client was partitioned, or the partition started during the
+    /// request. A response from the wrong service is never excused.
     fn is_excused(&self, partition: &Partition) -> bool {
         let stage = self.outcome.as_ref().err().map(|failure| failure.stage);
         let excused = self.client_was_isolated(partition)
@@ -143,7 +143,7 @@ impl Request {
         stage != Some(Stage::WrongService) && excused
     }
 
-    /// The time during which lost packets may still be repeated.
+    /// Returns whether the partition may have delayed the request through retransmissions.
     fn is_affected(&self, partition: &Partition) -> bool {
         self.client_was_isolated(partition) || self.was_in_flight(partition)
     }
@@ -165,16 +165,17 @@ impl fmt::Display for Report {
             (self.total, self.slowest, self.partitioned, self.failed.len());
         write!(
             f,
-            "{total} requests, {failed} failed, {partitioned} cut off, slowest answer {slowest:.1?}"
+            "{total} requests, {failed} failed, {partitioned} partitioned, max latency \
+             {slowest:.1?}"
         )
     }
 }
 
-/// Resolves a name, with two attempts as the C library has them.
+/// Resolves a name with two attempts, like the C library resolver.
 fn lookup(name: &str) -> Result<Ipv4Addr, String> {
     let attempt = || swarm_dns::resolve(SERVER, name, DNS_TIMEOUT);
     let addresses = attempt().or_else(|_| attempt()).map_err(|error| error.to_string())?;
-    addresses.first().copied().ok_or_else(|| "it has no address".to_owned())
+    addresses.first().copied().ok_or_else(|| "no address returned".to_owned())
 }
 
 fn send_request(service: &str) -> Result<(), Failure> {
@@ -188,7 +189,7 @@ fn send_request(service: &str) -> Result<(), Failure> {
     match response.lines().last() {
         Some(line) if line == service => Ok(()),
         Some(_) => Err(failed(Stage::WrongService)(response)),
-        None => Err(failed(Stage::Response)(format!("{to}: nothing was said"))),
+        None => Err(failed(Stage::Response)(format!("{to}: empty response"))),
     }
 }
 

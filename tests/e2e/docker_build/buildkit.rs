@@ -1,14 +1,14 @@
-//! Builds with BuildKit's protocol, by the plugins of Docker's command as others build them.
+//! Builds over the BuildKit protocol, using the upstream Docker CLI plugins.
 
 use support::{REGISTRY, Registry, eventually, find_tool};
 
 use super::Docker;
 
-/// Docker's command with its plugins.
+/// Returns a Docker CLI with its plugins enabled.
 pub(super) fn start() -> Option<Docker> {
     let plugin = find_tool("cli-plugins/docker-buildx")?;
     let docker = Docker { buildkit: "1", ..Docker::start()? };
-    let dir = plugin.parent().expect("plugins are in a folder").display().to_string();
+    let dir = plugin.parent().expect("plugin should have a parent directory").display().to_string();
     let config = format!("{{\"cliPluginsExtraDirs\":[{dir:?}]}}");
     docker.write(&[(".docker/config.json", &config)]);
     Some(docker)
@@ -154,7 +154,7 @@ fn reports_error_lines_and_rejects_unsupported_options() {
     let line = "\"$program\" build --progress plain app > told 2>&1 & \
                 until grep -q ' begun$' told; do sleep 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
-    eventually("the container is gone", || match docker.run("docker ps -aq").ok() {
+    eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),
         remaining => Err(remaining),
     });

@@ -1,8 +1,8 @@
-//! A Dockerfile gets the host's network only if the client grants it.
+//! A Dockerfile can use the host network only if the client grants the entitlement.
 
 use super::{Docker, buildkit};
 
-/// Succeeds only in the network namespace of the node, which has the node's address.
+/// Returns a Dockerfile that builds only in the node's network namespace, because it checks for the node's address.
 fn dockerfile(docker: &Docker, prefix: &str) -> String {
     let address = docker.cluster.address("m1");
     format!(
@@ -31,7 +31,7 @@ fn host_network_requires_entitlement_in_classic_builds() {
     assert_denied(docker.run("docker build app"));
     assert_denied(docker.run("docker build trigger"));
     docker.run("docker build --network host app").ok();
-    // The step is in the cache now.
+    // The step is now cached.
     assert_denied(ctl("build app"));
     assert_denied(ctl("build --network none app"));
     ctl("build --no-cache --allow network.host app").ok();

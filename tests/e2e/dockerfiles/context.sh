@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes the folders that the Dockerfiles beside this script are built with. `project` has files as projects have them, and those
-# that git cannot keep.
+# Creates the build contexts for the Dockerfiles in this directory. `project` contains typical project files, plus special files
+# that cannot be stored in Git.
 set -eu
 umask 022
 mkdir project && cd project

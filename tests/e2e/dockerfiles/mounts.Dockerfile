@@ -2,7 +2,7 @@ FROM busybox AS tools
 RUN mkdir -p /opt/tool/bin && echo tool > /opt/tool/bin/tool && chown 3:4 /opt/tool/bin/tool
 
 FROM busybox
-# Newer releases remove what they have made to mount something there, and 20.10 does not.
+# Create the mount points first: newer Docker releases remove automatically created mount points, but 20.10 does not.
 RUN mkdir -p /opt/tool /root/.cache/pip /scratch /var/cache/apt /var/lib/shop
 WORKDIR /app
 RUN --mount=type=bind,source=requirements.txt,target=requirements.txt \

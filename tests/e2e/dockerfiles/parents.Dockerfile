@@ -1,4 +1,4 @@
-# stated: Docker 20.10 has neither --parents, --exclude and --link nor documents. This is what their reference says.
+# stated: Docker 20.10 does not support --parents, --exclude, --link or heredocs. Expected output follows the Dockerfile reference.
 FROM busybox AS files
 COPY --parents src/lib/*.py conf/./default.conf deep/a /parents/
 COPY --exclude=*.txt --exclude=css public one.txt links/folder /excluded/

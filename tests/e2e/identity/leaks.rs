@@ -1,4 +1,4 @@
-//! Logs contain no secrets, even at the most detailed level.
+//! Logs contain no secrets, even at trace level.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use support::{Cluster, Outcome};
 
 const SECRET: &str = "plain-horse-battery-staple-0815";
 
-/// The encodings in which a secret may appear.
+/// Returns the encodings in which a secret could appear in a log.
 fn encodings(secret: &[u8]) -> Vec<String> {
     let numbers: Vec<String> = secret.iter().take(12).map(u8::to_string).collect();
     let hex: Vec<String> = secret.iter().take(12).map(|b| format!("{b:02x}")).collect();
@@ -16,17 +16,18 @@ fn encodings(secret: &[u8]) -> Vec<String> {
         encodings.push(text.to_owned());
         let mut encode = Command::new("sh");
         encode.args(["-c", "printf %s \"$0\" | base64 -w0", text]);
-        // The last characters of base64 depend on the bytes that follow.
+        // Drop the trailing base64 characters, which depend on the following bytes.
         let encoded = Outcome::run(&mut encode).ok();
         encodings.push(encoded[..encoded.len() / 4 * 4 - 4].to_owned());
     }
     encodings
 }
 
-/// The lines with the key in a key file.
+/// Returns the base64 lines of the private key in a PEM file.
 fn key_lines(path: &Path) -> Vec<String> {
-    let text = std::fs::read_to_string(path).expect("readable");
-    let (_, after) = text.split_once("PRIVATE KEY-----\n").expect("a key");
+    let text = std::fs::read_to_string(path).expect("failed to read key file");
+    let (_, after) =
+        text.split_once("PRIVATE KEY-----\n").expect("file should contain a private key");
     let body = after.lines().take_while(|line| !line.starts_with("-----"));
     body.map(str::to_owned).collect()
 }
@@ -35,15 +36,15 @@ fn key_lines(path: &Path) -> Vec<String> {
 fn trace_logs_contain_no_secrets() {
     let cluster = Cluster::with_log_level(2, 1, "trace");
     cluster.load_busybox("m1");
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), SECRET).expect("writable");
+    let file = tempfile::NamedTempFile::new().expect("failed to create temp file");
+    std::fs::write(file.path(), SECRET).expect("failed to write secret");
     let path = file.path().display().to_string();
     cluster.ctl("m1", &["secret", "create", "key", &path]).ok();
     let mut secrets: Vec<Vec<u8>> = vec![SECRET.into()];
     let mut collect_tokens = |cluster: &Cluster| {
         for role in ["worker", "manager"] {
             let token = cluster.ctl("m2", &["join-token", "-q", role]).ok();
-            let (_, secret) = token.rsplit_once('-').expect("a token");
+            let (_, secret) = token.rsplit_once('-').expect("token should contain a dash");
             secrets.push(secret.into());
         }
     };
@@ -51,7 +52,8 @@ fn trace_logs_contain_no_secrets() {
     let run = ["--name", "s", "--mode", "global", "--secret", "key", "busybox", "sleep", "1000"];
     cluster.create("m1", &run);
     cluster.wait_running("m1", "s", 3);
-    let custom = swarm_ca::Root::generate("mine", std::time::SystemTime::now()).expect("a root");
+    let custom = swarm_ca::Root::generate("mine", std::time::SystemTime::now())
+        .expect("failed to generate root CA");
     let (dir, certificate, key) = super::write_root_files(&custom);
     cluster.ctl("m2", &["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key]).ok();
     cluster.ctl("m1", &["join-token", "--rotate", "worker"]).ok();
@@ -66,10 +68,13 @@ fn trace_logs_contain_no_secrets() {
     }
     secrets.extend(keys.into_iter().map(String::into_bytes));
     let logs: Vec<String> = ["m1", "m2", "w1"]
-        .map(|node| std::fs::read(cluster.lab().log(node).expect("a log")).expect("readable"))
+        .map(|node| {
+            std::fs::read(cluster.lab().log(node).expect("node should have a log"))
+                .expect("failed to read log")
+        })
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         .into();
-    assert!(logs.iter().all(|log| log.contains("TRACE")), "as much as can be is logged");
+    assert!(logs.iter().all(|log| log.contains("TRACE")), "trace logging should be enabled");
     for encoding in secrets.iter().flat_map(|secret| encodings(secret)) {
         for log in &logs {
             let line = log.lines().find(|line| line.contains(&encoding));

@@ -1,4 +1,4 @@
-//! Every mutating call is audited exactly once, with its object and node, however it arrives.
+//! Every mutating call is audited exactly once, with its object and node, regardless of the API used.
 
 use serde_json::{Value, json};
 use support::docker::Docker;
@@ -10,10 +10,10 @@ use super::RemoteUser;
 fn events(remote: &RemoteUser) -> Vec<String> {
     let output = remote.cluster.ctl("m1", &["audit", "--format", "json"]).ok();
     let expand = |line: &str| {
-        let event: Value = serde_json::from_str(line).expect("each line is an event");
+        let event: Value = serde_json::from_str(line).expect("each line should be a JSON event");
         let fields = ["User", "Action", "Object", "Node", "Outcome"];
-        let line = fields.map(|field| event[field].as_str().expect("a string")).join("|");
-        (0..event["Times"].as_u64().expect("a count")).map(move |_| line.clone())
+        let line = fields.map(|field| event[field].as_str().expect("expected a string")).join("|");
+        (0..event["Times"].as_u64().expect("expected a count")).map(move |_| line.clone())
     };
     output.lines().flat_map(expand).collect()
 }
@@ -45,7 +45,7 @@ fn audits_every_mutating_call_once() {
     cluster.load_busybox("w1");
     // Local, on a worker and a manager. Some of these routes call a gRPC service.
     let docker = |node: &str, path: &str, body: Value| {
-        Docker::new(&cluster.docker_socket(node)).post(path, &body).expect("the daemon responds");
+        Docker::new(&cluster.docker_socket(node)).post(path, &body).expect("daemon should respond");
     };
     docker("w1", "/volumes/create", json!({"Name": "v3"}));
     docker("w1", "/networks/create", json!({"Name": "bridge1"}));

@@ -26,7 +26,8 @@ fn stack_on_shared_network_cannot_hijack_dns_names() {
     }
     let bank = "--label com.docker.stack.namespace=bank --network name=shared,alias=db";
     cluster.create_idle("bank_db", bank);
-    std::fs::write(remote.home.path().join("shop.yml"), COMPOSE).expect("a compose file");
+    std::fs::write(remote.home.path().join("shop.yml"), COMPOSE)
+        .expect("failed to write compose file");
     remote.ctl("ops", "stack deploy -q -c shop.yml shop").ok();
     let output = remote.ctl("ops", "stack deploy -q -c shop.yml shop").ok();
     assert!(output.contains("Service shop_web is unchanged"), "{output}");
@@ -52,7 +53,7 @@ fn host_access_blocks_exec_and_label_updates() {
     let remote = with_operator(1);
     let cluster = &remote.cluster;
     let tenants = remote.home.path().join("tenants");
-    std::fs::create_dir_all(tenants.join("shop")).expect("a directory");
+    std::fs::create_dir_all(tenants.join("shop")).expect("failed to create directory");
     let bind = format!("type=bind,src={}/{{{{.Service.Labels.dir}}}},dst=/data", tenants.display());
     let flags = format!("--label {STACK} --label dir=shop --constraint node.role==worker");
     cluster.create_idle("shop_files", &format!("{flags} --mount {bind}"));
@@ -96,7 +97,7 @@ fn host_directory_volume_stays_protected_after_service_removal() {
     let remote = with_operator(0);
     let cluster = &remote.cluster;
     let directory = remote.home.path().join("host");
-    std::fs::create_dir(&directory).expect("a directory");
+    std::fs::create_dir(&directory).expect("failed to create directory");
     let options = "volume-opt=type=none,volume-opt=o=bind,volume-opt=device";
     let mount = format!("--label {STACK} --mount source=shop_host,target=/host");
     cluster.create_idle("shop_files", &format!("{mount},{options}={}", directory.display()));

@@ -1,6 +1,8 @@
-"""Uses the web page as people do, in Chromium: browser.py CHROMIUM SCENARIO ADDRESS [FILE].
+"""End-to-end tests for the web UI in Chromium.
 
-Prints what it wants done to the cluster. Fails with what it did not see."""
+Usage: browser.py CHROMIUM SCENARIO ADDRESS [FILE]
+
+Prints cluster commands to stdout for the test harness to execute. Exits with an error if an expectation fails."""
 
 import re
 import ssl
@@ -11,42 +13,42 @@ from urllib.parse import urlencode
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
 
-# Elections, pulls and lost nodes take their time on a busy machine.
-PATIENCE = 60_000
-DESK = {"width": 1280, "height": 800}
+# Leader elections, image pulls and node failure detection can be slow on a loaded machine.
+TIMEOUT_MS = 60_000
+DESKTOP = {"width": 1280, "height": 800}
 PHONE = {"width": 390, "height": 844}
-# More than any page has.
-STOPS = 200
-# What would be a script if a page took it for more than text.
-EVIL = "<img src=x onerror=alert(1)>"
-# Pages that are open at the same time while their cost is measured, and loads of a page.
-OPEN = 100
-LOADS = 15
+# Upper bound on the number of tab stops in a page.
+MAX_TAB_STOPS = 200
+# Executes a script if rendered without HTML escaping.
+XSS_PAYLOAD = "<img src=x onerror=alert(1)>"
+# Benchmark parameters: concurrent event streams, and load time samples per page.
+CONCURRENT_STREAMS = 100
+LOAD_SAMPLES = 15
 
 
-def wish(what):
-    print(what, flush=True)
+def notify_harness(message):
+    print(message, flush=True)
 
 
-def check(page):
-    """No serious fault for people who cannot see or point well: on a phone at night, at a desk by day."""
-    for size, scheme in ((PHONE, "dark"), (DESK, "light")):
+def check_accessibility(page):
+    """Asserts that there are no serious accessibility violations or horizontal overflow on phone (dark) and desktop (light)."""
+    for size, scheme in ((PHONE, "dark"), (DESKTOP, "light")):
         page.set_viewport_size(size)
         page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
-        found = Axe().run(page).response["violations"]
-        serious = [fault for fault in found if fault["impact"] in ("serious", "critical")]
-        told = [(fault["id"], [node["html"][:200] for node in fault["nodes"][:3]]) for fault in serious]
-        assert not told, f"{page.url}, {scheme}, {size['width']}: {told}"
-        is_wide = page.evaluate("document.documentElement.scrollWidth > innerWidth")
-        assert not is_wide, f"{page.url} is wider than {size['width']}"
+        violations = Axe().run(page).response["violations"]
+        serious = [item for item in violations if item["impact"] in ("serious", "critical")]
+        summary = [(item["id"], [node["html"][:200] for node in item["nodes"][:3]]) for item in serious]
+        assert not summary, f"{page.url}, {scheme}, {size['width']}: {summary}"
+        overflows = page.evaluate("document.documentElement.scrollWidth > innerWidth")
+        assert not overflows, f"{page.url} is wider than {size['width']}"
 
 
 def press(page, *names):
-    """Goes to links and buttons of these names by the keyboard, and presses each."""
-    named = "(document.activeElement.ariaLabel ?? document.activeElement.textContent).trim()"
+    """Tabs to each named link or button and activates it with Enter."""
+    focused_name_js = "(document.activeElement.ariaLabel ?? document.activeElement.textContent).trim()"
     for name in names:
-        stops = (page.keyboard.press("Tab") or page.evaluate(named) for _ in range(STOPS))
-        assert name in stops, f"{page.url}: the keyboard does not lead to {name}"
+        stops = (page.keyboard.press("Tab") or page.evaluate(focused_name_js) for _ in range(MAX_TAB_STOPS))
+        assert name in stops, f"{page.url}: {name} is not reachable by keyboard"
         if page.evaluate("document.activeElement.nodeName") == "A":
             with page.expect_navigation():
                 page.keyboard.press("Enter")
@@ -54,25 +56,25 @@ def press(page, *names):
             page.keyboard.press("Enter")
 
 
-def use(page, address):
-    """Sees tasks move, follows a log, types in a terminal."""
+def test_live_views(page, address):
+    """Tests task rescheduling on the map, log streaming and the terminal."""
     page.goto(address)
     blocks = page.locator(".map .node .t.running[data-slot^='talker.']")
     expect(blocks).to_have_count(3)
-    check(page)
-    lost = page.locator(".node", has=page.get_by_role("link", name="w2", exact=True))
-    expect(lost.locator(".t.running")).to_have_count(1)
-    wish("cut w2")
-    expect(lost.locator("strong.bad").first).to_contain_text("down")
+    check_accessibility(page)
+    worker = page.locator(".node", has=page.get_by_role("link", name="w2", exact=True))
+    expect(worker.locator(".t.running")).to_have_count(1)
+    notify_harness("cut w2")
+    expect(worker.locator("strong.bad").first).to_contain_text("down")
     expect(blocks).to_have_count(3)
 
     page.get_by_role("link", name="Services").click()
-    check(page)
+    check_accessibility(page)
     page.get_by_role("link", name="talker").first.click()
-    expect(page.locator(".log pre")).to_contain_text(EVIL)
+    expect(page.locator(".log pre")).to_contain_text(XSS_PAYLOAD)
     page.get_by_text("Settings").click()
-    expect(page.locator("#settings pre")).to_contain_text(f'"note": "{EVIL}"')
-    check(page)
+    expect(page.locator("#settings pre")).to_contain_text(f'"note": "{XSS_PAYLOAD}"')
+    check_accessibility(page)
     page.get_by_role("button", name="Scale…").click()
     page.get_by_label("Number of tasks").fill("2")
     page.get_by_role("button", name="Scale", exact=True).click()
@@ -83,49 +85,49 @@ def use(page, address):
     expect(screen).to_be_visible()
     page.keyboard.type("echo $((6 * 7))\n")
     expect(screen).to_contain_text("42")
-    check(page)
+    check_accessibility(page)
     page.keyboard.type("exit\n")
     expect(page.locator("#terminal")).to_contain_text("ended with 0")
     for name in ("Events", "Usage"):
         page.get_by_role("link", name=name).click()
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
-        check(page)
+        check_accessibility(page)
 
 
-def plan(page, file):
+def show_plan(page, file):
     page.get_by_role("textbox", name="Compose file").fill(file)
     page.get_by_role("textbox", name="Compose file").focus()
     press(page, "Show the plan")
 
 
-def carry_out(page):
-    # The key for the next button passes one that cannot be pressed yet.
+def submit_deploy(page):
+    # Tab skips disabled buttons, so wait until the button is enabled.
     expect(page.get_by_role("button", name="Deploy", exact=True)).to_be_enabled()
     press(page, "Deploy")
 
 
-def deploy(page, address):
-    """Makes a stack, changes it and its node: by the keyboard alone, but for the text of the file."""
+def test_deploy(page, address):
+    """Deploys and updates a stack and drains a node, using keyboard navigation except to fill in the form."""
     page.goto(address)
     expect(page.locator(".node").first).to_be_visible()
     press(page, "Deploy")
-    shown = page.locator("#plan")
+    output = page.locator("#plan")
     page.get_by_label("Name").fill("shop")
     file = "services:\n  web:\n    image: busybox\n    command: sleep 1000\n    stop_grace_period: 1s\n    replicas: 2\n"
-    plan(page, file)
-    expect(shown).to_contain_text("line 6: services.web.replicas")
-    marked = "document.activeElement.value.slice(document.activeElement.selectionStart, document.activeElement.selectionEnd)"
-    assert page.evaluate(marked) == "    replicas: 2"
-    check(page)
+    show_plan(page, file)
+    expect(output).to_contain_text("line 6: services.web.replicas")
+    selection_js = "document.activeElement.value.slice(document.activeElement.selectionStart, document.activeElement.selectionEnd)"
+    assert page.evaluate(selection_js) == "    replicas: 2"
+    check_accessibility(page)
     file = file.replace("replicas: 2", "deploy: {replicas: 2}")
-    plan(page, file)
-    expect(shown).to_contain_text("shop_web.2")
-    carry_out(page)
-    expect(shown).to_contain_text("Creating service shop_web")
-    plan(page, file.replace("replicas: 2", "replicas: 3"))
-    expect(shown).to_contain_text("shop_web.3")
-    carry_out(page)
-    expect(shown).to_contain_text("Updating service shop_web")
+    show_plan(page, file)
+    expect(output).to_contain_text("shop_web.2")
+    submit_deploy(page)
+    expect(output).to_contain_text("Creating service shop_web")
+    show_plan(page, file.replace("replicas: 2", "replicas: 3"))
+    expect(output).to_contain_text("shop_web.3")
+    submit_deploy(page)
+    expect(output).to_contain_text("Updating service shop_web")
 
     press(page, "Services", "web")
     head = page.locator("#head")
@@ -133,85 +135,85 @@ def deploy(page, address):
     press(page, "Roll back…", "Roll back")
     expect(head).to_contain_text("2/2")
     task = page.get_by_role("link", name="shop_web.1").first
-    former = task.get_attribute("href")
+    previous_href = task.get_attribute("href")
     press(page, "Restart…", "Restart")
-    expect(task).not_to_have_attribute("href", former)
+    expect(task).not_to_have_attribute("href", previous_href)
     expect(head).to_contain_text("2/2")
 
     press(page, "Map", "w1", "Drain…", "Drain")
     expect(head).to_contain_text("drained")
     press(page, "Map")
-    other = page.locator(".node", has=page.get_by_role("link", name="m1", exact=True))
-    expect(other.locator(".t.running")).to_have_count(2)
+    manager = page.locator(".node", has=page.get_by_role("link", name="m1", exact=True))
+    expect(manager.locator(".t.running")).to_have_count(2)
 
 
-def stay(page, address):
-    """Looks on while managers end, and is told how old that is which it sees."""
+def test_failover(page, address):
+    """Tests that updates continue after leader failover and that the page reports stale data after quorum loss."""
     page.goto(address)
     expect(page.locator("#fresh")).to_be_visible()
-    wish("end the leader")
+    notify_harness("end the leader")
     expect(page.get_by_role("link", name="late").first).to_be_visible()
     expect(page.locator("#fresh")).to_be_visible()
-    wish("end another manager")
-    expect(page.locator("#old")).to_have_text(re.compile(r"What you see is \d+ s old"))
-    wish("start it again")
+    notify_harness("end another manager")
+    expect(page.locator("#old")).to_have_text(re.compile(r"This data is \d+ s old"))
+    notify_harness("start it again")
     expect(page.locator("#old")).to_be_hidden()
 
 
-def enter(page, address, file):
+def log_in(page, address, file):
     page.goto(address)
-    check(page)
+    check_accessibility(page)
     page.get_by_label("File of the client").set_input_files(file)
     page.get_by_role("button", name="Log in").click()
     expect(page.locator(".node").first).to_contain_text("m1")
 
 
-def log_in(page, address, file):
-    """Comes in with a client's file, and is sent away."""
-    enter(page, address, file)
+def test_login(page, address, file):
+    """Tests login with a client file, logout, role enforcement and revocation."""
+    log_in(page, address, file)
     page.get_by_role("button", name="Log out").click()
     expect(page.get_by_label("File of the client")).to_be_visible()
-    enter(page, address, file)
+    log_in(page, address, file)
     page.locator(".node a").first.click()
     page.get_by_role("button", name="Drain…").click()
     page.get_by_role("button", name="Drain", exact=True).click()
     expect(page.locator("#said")).to_contain_text("role viewer")
-    wish("revoke guest")
+    notify_harness("revoke guest")
     expect(page.get_by_label("File of the client")).to_be_visible()
 
 
-def measure(page, address, file):
-    """Prints how soon pages are painted, then keeps many open until its input ends."""
-    enter(page, address, file)
-    painted = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0"
+def benchmark(page, address, file):
+    """Prints first contentful paint times, then holds many event streams open until stdin is closed."""
+    log_in(page, address, file)
+    paint_time_js = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0"
     for path, name in (("", "map"), ("services", "services")):
         times = []
-        while len(times) < LOADS:
+        while len(times) < LOAD_SAMPLES:
             page.goto(address + path)
-            # The page's policy forbids what playwright would wait with.
-            for _ in range(PATIENCE // 20):
-                if time := page.evaluate(painted):
+            # Poll manually because the Content Security Policy blocks Playwright's wait script.
+            for _ in range(TIMEOUT_MS // 20):
+                if time := page.evaluate(paint_time_js):
                     break
                 page.wait_for_timeout(20)
-            assert time, "nothing was painted"
+            assert time, "no paint event was recorded"
             times.append(time)
-        wish(f"first paint: {name}\tms\t{','.join(f'{time:.0f}' for time in times)}")
-    cookie = "; ".join(f"{one['name']}={one['value']}" for one in page.context.cookies())
+        notify_harness(f"first paint: {name}\tms\t{','.join(f'{time:.0f}' for time in times)}")
+    cookie = "; ".join(f"{item['name']}={item['value']}" for item in page.context.cookies())
     state = page.locator("#live").get_attribute("data-state")
     page.goto("about:blank")
     host, port = address.split("/")[2].split(":")
     query = urlencode({"page": "/services", "state": state})
     request = f"GET /live?{query} HTTP/1.1\r\nHost: {host}:{port}\r\nCookie: {cookie}\r\n\r\n"
-    for _ in range(OPEN):
-        threading.Thread(target=look, args=(host, int(port), request), daemon=True).start()
-    wish("look")
+    for _ in range(CONCURRENT_STREAMS):
+        threading.Thread(target=consume_stream, args=(host, int(port), request), daemon=True).start()
+    notify_harness("look")
     sys.stdin.read()
 
 
-def look(host, port, request):
+def consume_stream(host, port, request):
     import socket
 
-    # The cluster's own root has signed it, and nothing secret is asked for.
+    # Skip verification: the certificate is signed by the cluster's root CA, and the requested data is not sensitive.
     tls = ssl._create_unverified_context()
     with tls.wrap_socket(socket.create_connection((host, port)), server_hostname=host) as stream:
         stream.sendall(request.encode())
@@ -220,26 +222,26 @@ def look(host, port, request):
 
 
 SCENARIOS = {
-    "use": use,
-    "deploy": deploy,
-    "stay": stay,
-    "log in": log_in,
-    "measure": measure,
+    "use": test_live_views,
+    "deploy": test_deploy,
+    "stay": test_failover,
+    "log in": test_login,
+    "measure": benchmark,
 }
 
 
 def main():
-    browser, scenario, address, *more = sys.argv[1:]
+    browser, scenario, address, *args = sys.argv[1:]
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=browser, args=["--no-sandbox"])
-        page = chromium.new_context(ignore_https_errors=True, viewport=DESK).new_page()
-        page.set_default_timeout(PATIENCE)
-        expect.set_options(timeout=PATIENCE)
+        page = chromium.new_context(ignore_https_errors=True, viewport=DESKTOP).new_page()
+        page.set_default_timeout(TIMEOUT_MS)
+        expect.set_options(timeout=TIMEOUT_MS)
         errors = []
         page.on("pageerror", lambda error: errors.append(error))
-        # Pages open none: it is a script that should have been text.
+        # The UI never opens native dialogs, so a dialog indicates script injection.
         page.on("dialog", lambda dialog: errors.append(dialog.message) or dialog.dismiss())
-        SCENARIOS[scenario](page, address, *more)
+        SCENARIOS[scenario](page, address, *args)
         assert not errors, errors
         chromium.close()
 

@@ -1,5 +1,5 @@
-//! Any archive has images as `docker save` or the OCI layout have them, or is refused. Either way, nothing is written but into
-//! the store, and what was loaded can be saved and loaded again.
+//! Fuzzes image loading. Any archive is either loaded (`docker save` or OCI layout format) or rejected. No files are
+//! written outside the store, and loaded images survive a save and load round trip.
 #![no_main]
 
 use std::io::Cursor;
@@ -17,11 +17,11 @@ fuzz_target!(|input: &[u8]| {
         for image in &loaded {
             let saved = store.save(slice::from_ref(&image.digest), Vec::new()).await;
             let reloaded =
-                store.load(Cursor::new(saved.expect("what was loaded can be saved"))).await;
-            assert_eq!(reloaded.expect("what was saved can be loaded")[0].digest, image.digest);
+                store.load(Cursor::new(saved.expect("loaded image should be saved"))).await;
+            assert_eq!(reloaded.expect("saved image should load")[0].digest, image.digest);
         }
         for image in loaded {
-            let image = store.get(&image.digest).await.expect("what was loaded is there");
+            let image = store.get(&image.digest).await.expect("loaded image should exist");
             store.unpacked(&image).await?;
         }
         Ok(())

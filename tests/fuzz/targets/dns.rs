@@ -1,5 +1,5 @@
-//! Any bytes are a query that gets a reply which others can read, or none. An upstream server may answer anything too.
-//! The input is a flag for the transport, the length of the query, the query, and the reply from upstream.
+//! Fuzzes the DNS server and its cache. Any query yields a well-formed reply or none, and upstream replies are arbitrary
+//! too. Input layout: transport flag, query length, query, upstream reply.
 #![no_main]
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use swarm_dns::answer::{Decision, Transport, answer, refusal};
 use swarm_dns::{Cache, Zone};
 
-/// Bytes of the largest reply by UDP.
+/// Maximum size of a UDP reply in bytes.
 const MAX_UDP_SIZE: usize = 1232;
 
 static ZONES: LazyLock<Vec<Arc<Zone>>> = LazyLock::new(|| {
@@ -24,8 +24,8 @@ static ZONES: LazyLock<Vec<Arc<Zone>>> = LazyLock::new(|| {
         zone.insert_reverse(IpAddr::from([10, 0, 1, n]), &format!("web.{n}.abc"));
     }
     zone.insert("web", IpAddr::from([10, 0, 1, 200]));
-    zone.insert("web", "fd00::6".parse().expect("an address"));
-    zone.insert_subnet("10.0.1.0/24".parse().expect("a network"));
+    zone.insert("web", "fd00::6".parse().expect("invalid address"));
+    zone.insert_subnet("10.0.1.0/24".parse().expect("invalid subnet"));
     vec![Arc::new(zone), Arc::new(Zone::new("back.eu"))]
 });
 static SERVERS: LazyLock<Arc<[SocketAddr]>> =
@@ -42,7 +42,7 @@ fuzz_target!(|input: &[u8]| {
     let mut random = StdRng::seed_from_u64(1);
     if let Decision::Reply(reply) = answer(query, transport, &ZONES, flags >> 1 & 1, &mut random) {
         assert!(reply.len() <= max_len && reply[..2] == query[..2]);
-        Message::from_vec(&reply).expect("a reply can be read");
+        Message::from_vec(&reply).expect("reply should be well-formed");
     }
     let _ = refusal(query, ResponseCode::ServFail);
     let (cache, now) = (Cache::default(), Instant::now());

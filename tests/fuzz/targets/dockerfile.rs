@@ -1,10 +1,11 @@
-//! Any text is a Dockerfile that can be planned and filled in, or has one error with its line. The same for `.dockerignore`.
+//! Fuzzes the Dockerfile and `.dockerignore` parsers. Any text can either be planned and expanded, or yields one error
+//! with a line number.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use swarm_dockerfile::{Dockerfile, Ignore, excerpt, trigger};
 
-/// Bytes of the longest value of a variable here.
+/// Length in bytes of the longest variable value.
 const MAX_VALUE_LEN: usize = 4000;
 
 fuzz_target!(|text: &str| {

@@ -1,4 +1,4 @@
-//! Any archive has the files of an image, or is refused. Either way, nothing is written but into the store.
+//! Fuzzes layer import. Any archive is either imported or rejected, and no files are written outside the store.
 #![no_main]
 
 use std::io::Cursor;

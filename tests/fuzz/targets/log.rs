@@ -1,5 +1,6 @@
-//! What a container writes is in its log, line by line, from either end. A log that was damaged is read up to there. The first
-//! bytes of the input say which of both it is, how many lines are wanted, and where the input is cut in two.
+//! Fuzzes container logs. All output can be read back line by line, in full or as a tail, and a corrupt log is read up
+//! to the corruption. The first three input bytes select the mode, the tail length and the offset at which the input is
+//! split.
 #![no_main]
 
 use std::fs;
@@ -14,34 +15,38 @@ use tokio::runtime::Builder;
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
 
-/// Bytes of a segment.
+/// Segment size in bytes.
 const SEGMENT_SIZE: u64 = 1000;
 
 fuzz_target!(|input: &[u8]| {
     let [kind, tail_len, split_at, rest @ ..] = input else { return };
     let (first, second) = rest.split_at(usize::from(*split_at).min(rest.len()));
-    let dir = std::path::absolute("log").expect("there is a working directory");
-    fs::create_dir_all(&dir).expect("a folder");
+    let dir = std::path::absolute("log").expect("working directory should exist");
+    fs::create_dir_all(&dir).expect("failed to create directory");
     let tail = LogOptions { tail: Some(u64::from(*tail_len)), ..LogOptions::default() };
     if kind & 1 == 0 {
-        // Lines that are too long for one record.
+        // Produce lines that exceed the record size.
         let first = first.repeat(usize::from(kind >> 1) + 1);
         write(&dir, [&first, second]);
-        let lines = lines(&dir, LogOptions::default()).expect("what was written can be read");
+        let lines = lines(&dir, LogOptions::default()).expect("written log should be readable");
         let contents = contents(&lines);
         let written = [&first[..], second].concat();
-        // The end of the last line may be missing.
+        // The input may not end with a newline.
         assert!(contents == written || contents.strip_suffix(b"\n") == Some(&written[..]));
-        check_tail(&lines, &self::lines(&dir, tail).expect("the end can be read"), *tail_len);
+        check_tail(
+            &lines,
+            &self::lines(&dir, tail).expect("log tail should be readable"),
+            *tail_len,
+        );
     } else {
         for (number, records) in [(1, first), (2, second)] {
-            fs::write(segment(&dir, number), records).expect("a file");
+            fs::write(segment(&dir, number), records).expect("failed to write segment");
         }
         for options in [LogOptions::default(), tail, LogOptions { stdout: false, ..tail }] {
             let _ = lines(&dir, options);
         }
     }
-    fs::remove_dir_all(&dir).expect("it was made above");
+    fs::remove_dir_all(&dir).expect("failed to remove directory");
 });
 
 fn write(dir: &Path, chunks: [&[u8]; 2]) {
@@ -57,7 +62,7 @@ fn write(dir: &Path, chunks: [&[u8]; 2]) {
 }
 
 fn lines(dir: &Path, options: LogOptions) -> std::io::Result<Vec<LogLine>> {
-    let runtime = Builder::new_current_thread().build().expect("threads");
+    let runtime = Builder::new_current_thread().build().expect("failed to build runtime");
     runtime.block_on(async {
         let (_sender, exited) = watch::channel(true);
         read(dir.to_owned(), options, exited).collect().await
@@ -73,10 +78,10 @@ fn contents(lines: &[LogLine]) -> Vec<u8> {
     bytes
 }
 
-/// The last lines are as many as are wanted, each from its beginning.
+/// Checks that the tail has the requested number of lines and starts at a line boundary.
 fn check_tail(lines: &[LogLine], tail: &[LogLine], tail_len: u8) {
     let count_lines = |lines: &[LogLine]| lines.iter().filter(|line| !line.partial).count();
-    let before = lines.strip_suffix(tail).expect("the end of the log");
+    let before = lines.strip_suffix(tail).expect("tail should be a suffix of the log");
     assert_eq!(count_lines(tail), count_lines(lines).min(usize::from(tail_len)));
     assert!(before.last().is_none_or(|line| !line.partial));
 }

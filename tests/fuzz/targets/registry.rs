@@ -1,5 +1,5 @@
-//! Whatever a registry answers, a pull ends. The first byte of the input says how the client logs in. What each connection gets
-//! follows, with a byte between that is in no text.
+//! Fuzzes the registry client: a pull must terminate for any responses. The first input byte selects the authentication
+//! method. The rest is one response per connection, separated by a byte that is invalid in UTF-8.
 #![no_main]
 
 use std::collections::VecDeque;
@@ -15,13 +15,14 @@ use tokio::net::{TcpListener, TcpStream};
 mod sketch;
 mod store;
 
-/// Answers name it, where they lead back.
+/// Fixed port, so that responses can refer back to the server.
 const PORT: u16 = 5000;
-/// What a connection with TLS begins with.
+/// First byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 22;
-/// How far the clock goes on at once while all wait, be it for the network: else a moment would pass for a timeout.
+/// Maximum step of the paused clock. Tokio advances it whenever all tasks are idle, even during network I/O, so short
+/// waits would otherwise trigger timeouts.
 const TICK: Duration = Duration::from_millis(20);
-/// Between the head of a message and its body.
+/// Separator between the head and the body of an HTTP message.
 const HEADER_END: &[u8] = b"\r\n\r\n";
 
 fuzz_target!(|input: &[u8]| {
@@ -38,17 +39,20 @@ fuzz_target!(|input: &[u8]| {
                 tokio::time::sleep(TICK).await;
             }
         });
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).await.expect("a free port");
+        let listener =
+            TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).await.expect("port should be free");
         let name = format!("127.0.0.1:{PORT}/app:1");
         let options = PullOptions { auth, ..PullOptions::default() };
         tokio::select! {
             pulled = store.pull(&name, options, |_| ()) => pulled.map(drop),
-            error = serve(&listener, &mut responses) => panic!("no connection: {error}"),
+            error = serve(&listener, &mut responses) => panic!(
+                "failed to accept connection: {error}"),
         }
     });
 });
 
-/// Messages with the digests of their bodies. Each may have the digests of those after it; the last one is the first of them.
+/// Responses with the digests of their bodies. A response may reference the digests of later responses, which are
+/// numbered from the end.
 type Responses = VecDeque<(String, Vec<u8>)>;
 
 fn responses(input: &[u8]) -> Responses {
@@ -73,14 +77,14 @@ fn body_offset(message: &[u8]) -> Option<usize> {
 async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
     loop {
         match listener.accept().await {
-            // A client that is gone does not matter.
+            // Ignore client disconnects.
             Ok((client, _)) => drop(respond(client, responses).await),
             Err(error) => return error,
         }
     }
 }
 
-/// Reads one request, and gives what it asks for by its digest, or else the next answer. It speaks no TLS.
+/// Reads one request and sends the response with the requested digest, or else the next response. TLS is not supported.
 async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result<()> {
     let mut request = Vec::new();
     while body_offset(&request).is_none() {
@@ -88,7 +92,7 @@ async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result
             return Ok(());
         }
     }
-    // Layers are asked for at the same time, in any order.
+    // Layers are requested concurrently, in any order.
     let request = String::from_utf8_lossy(&request);
     let index = responses.iter().position(|(digest, _)| request.contains(digest.as_str()));
     let (_, response) = responses.remove(index.unwrap_or(0)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Any body of a request to Docker's API is a service, a container, filters or credentials, or is refused.
+//! Fuzzes Docker API request parsing: service specs, container specs, filters and credentials.
 #![no_main]
 
 use axum::http::{HeaderMap, HeaderValue};
@@ -7,9 +7,9 @@ use base64::engine::general_purpose::URL_SAFE;
 use libfuzzer_sys::fuzz_target;
 use swarm_docker_types::spec;
 
-/// Only this part of the API, which has many dependencies.
+/// Includes only these modules, because the full API crate has many dependencies.
 #[path = "../../../crates/docker-api/src"]
-#[allow(dead_code, unused_imports, reason = "the API uses the rest")]
+#[allow(dead_code, unused_imports, reason = "the rest is used by the API crate")]
 mod api {
     pub mod container_spec;
     pub mod error;
@@ -19,7 +19,7 @@ mod api {
     pub mod service_spec;
 }
 
-// They know each other by these names.
+// The included modules refer to each other by these paths.
 use api::{container_spec, error, fields, query, registry_auth, service_spec};
 use fields::Fields;
 use query::Filters;
@@ -27,10 +27,10 @@ use query::Filters;
 fuzz_target!(|body: &[u8]| {
     let read = || Fields::parse(body);
     if let Ok(read) = read().and_then(service_spec::read) {
-        // Clients send back what they were shown.
+        // Clients send inspected specs back in updates, so specs must round-trip.
         let json = spec::service(&read).to_string();
         let reparsed = Fields::parse(json.as_bytes()).and_then(service_spec::read);
-        let reparsed = reparsed.expect("what is shown can be read");
+        let reparsed = reparsed.expect("serialized spec should parse");
         assert_eq!(spec::service(&reparsed).to_string(), json);
     }
     let _ = read().and_then(|body| container_spec::read("name", body));

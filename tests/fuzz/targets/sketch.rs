@@ -1,29 +1,30 @@
-//! Archives as an input sketches them: a fuzzer would find neither the checksum of a header nor the digest of a file.
+//! Builds tar archives from a compact encoding, because a fuzzer cannot guess header checksums or file digests.
 //!
-//! Bytes that are in no text separate the entries, and the parts of each: its type, with a place in the header and what is
-//! there; its name; what it links to; its content. Further such bytes stand for the digests of earlier files.
-#![allow(dead_code, reason = "each target uses a part of it")]
+//! Bytes that are invalid in UTF-8 separate the entries and their fields: type (followed by a header offset and the
+//! bytes to write there), name, link target and content. Other such bytes are placeholders for the digests of earlier
+//! files.
+#![allow(dead_code, reason = "each target uses only part of this module")]
 
 use aws_lc_rs::digest::{SHA256, digest};
 use tar::{EntryType, Header};
 
-/// Between the entries of an archive. The byte below it is between their parts.
+/// Entry separator. The next lower byte value is the field separator.
 pub const END: u8 = 0xff;
-/// The same for an archive with others in it.
+/// Entry separator for an archive that contains nested archives.
 pub const OUTER_END: u8 = 0xfd;
-/// Stands for the digest of the first file, the next byte for that of the second one, and so on.
+/// Placeholder for the digest of the first file. Subsequent byte values refer to subsequent files.
 const FIRST_DIGEST: u8 = 0xf5;
-/// The type of an entry whose content is an archive.
+/// Entry type for a nested archive.
 const ARCHIVE: u8 = b'T';
 
-/// Bytes of a block.
+/// Tar block size in bytes.
 const BLOCK_SIZE: usize = 512;
-/// Where a header has the name, and what it links to. Each has so many bytes.
+/// Header offsets of the name and the link target, and the length of both fields.
 const NAME_OFFSET: usize = 0;
 const LINK_OFFSET: usize = 157;
 const FIELD_LEN: usize = 100;
 
-/// The archive, without the zeros that may follow.
+/// Builds the archive, without trailing zero blocks.
 pub fn archive(sketch: &[u8], end: u8) -> Vec<u8> {
     let (mut archive, mut digests): (Vec<u8>, Vec<String>) = Default::default();
     for entry in sketch.split(|byte| *byte == end) {
@@ -64,7 +65,7 @@ fn header(head: &[u8], name: &[u8], link: &[u8], size: usize) -> Header {
     header
 }
 
-/// Puts the digests where the text refers to files.
+/// Replaces digest placeholders with the corresponding digests.
 pub fn with_digests(text: &[u8], digests: &[String]) -> Vec<u8> {
     let mut expanded = Vec::with_capacity(text.len());
     for byte in text {
@@ -76,7 +77,7 @@ pub fn with_digests(text: &[u8], digests: &[String]) -> Vec<u8> {
     expanded
 }
 
-/// The 64 digits of a digest.
+/// Returns the SHA-256 digest as 64 hex digits.
 pub fn sha256_hex(content: &[u8]) -> String {
     hex::encode(digest(&SHA256, content))
 }

@@ -1,4 +1,4 @@
-//! A store of images in the working directory, a new one for each input.
+//! Creates a fresh image store in the working directory for each input.
 
 use std::ffi::OsString;
 use std::fs;
@@ -7,30 +7,30 @@ use std::path::Path;
 use swarm_engine::image::{ImageStore, RegistryAccess, Result};
 use tokio::runtime::Builder;
 
-/// Where the store is. Nothing may come beside it.
+/// Store directory. It must remain the only entry in the working directory.
 const STORE_DIR: &str = "store";
-/// What it works on. Nothing may stay there.
+/// The store's temporary directory. It must be empty after each run.
 const TEMP_DIR: &str = "store/tmp";
 
-/// Has the store do something, and looks at what that has left.
+/// Runs an operation on a new store and checks for leftover files.
 pub fn with(operation: impl AsyncFnOnce(ImageStore) -> Result<()>) {
-    let root = std::path::absolute(STORE_DIR).expect("there is a working directory");
+    let root = std::path::absolute(STORE_DIR).expect("working directory should exist");
     let mut builder = Builder::new_current_thread();
-    // The clock goes on by itself when all wait for it.
-    let runtime = builder.enable_all().start_paused(true).build().expect("threads");
+    // The paused clock advances automatically when all tasks are idle.
+    let runtime = builder.enable_all().start_paused(true).build().expect("failed to build runtime");
     runtime.block_on(async {
         let store = ImageStore::open(root, RegistryAccess::default()).await;
-        // Most inputs are refused.
-        let _ = operation(store.expect("an empty store opens")).await;
+        // Most inputs are rejected.
+        let _ = operation(store.expect("empty store should open")).await;
     });
-    // What others have begun when one part was refused comes to its end here.
+    // Wait for background work that was still running when the input was rejected.
     drop(runtime);
-    assert_eq!(list_dir("."), [STORE_DIR], "something came beside the store");
-    assert_eq!(list_dir(TEMP_DIR), [""; 0], "something was left unfinished");
-    swarm_engine::remove_dir(Path::new(STORE_DIR)).expect("it can be removed");
+    assert_eq!(list_dir("."), [STORE_DIR], "files were written outside the store");
+    assert_eq!(list_dir(TEMP_DIR), [""; 0], "temporary files were left behind");
+    swarm_engine::remove_dir(Path::new(STORE_DIR)).expect("failed to remove store");
 }
 
 fn list_dir(dir: &str) -> Vec<OsString> {
-    let entries = fs::read_dir(dir).expect("a folder").flatten();
+    let entries = fs::read_dir(dir).expect("failed to read directory").flatten();
     entries.map(|entry| entry.file_name()).collect()
 }

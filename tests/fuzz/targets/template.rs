@@ -1,4 +1,4 @@
-//! Any text is a template that fills in an object, or is refused. It ends in either case.
+//! Fuzzes `--format` templates. Any text is either rendered or rejected, and always terminates.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 
-/// Only this part of the command line, which has many dependencies.
+/// Includes only this module, because the full CLI crate has many dependencies.
 #[path = "../../../crates/ctl/src"]
-#[allow(dead_code, reason = "the command line uses the rest")]
+#[allow(dead_code, reason = "the rest is used by the CLI crate")]
 mod ctl {
     pub mod template;
 }

@@ -1,5 +1,5 @@
-//! Whatever another node, a stranger or a container sends into an encrypted network, is handed on whole or dropped. The first
-//! byte of the input says who sends. Packets follow, each with its length before it.
+//! Fuzzes the encrypted network data path. Packets from a peer node, an unknown host or a container are either forwarded
+//! intact or dropped. The first input byte selects the sender, followed by length-prefixed packets.
 #![no_main]
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -69,7 +69,7 @@ fn packets(mut bytes: &[u8]) -> Vec<&[u8]> {
     packets
 }
 
-/// What was decrypted.
+/// Processes decrypted packets from a peer node.
 fn from_node(packets: &[&[u8]]) {
     let (mut filter, mut merged, mut written) = (NETWORK.source_filter("node1"), 0, 0);
     let mut write = |header: &Header, parts: &[&[u8]]| {
@@ -77,7 +77,8 @@ fn from_node(packets: &[&[u8]]) {
         match header.gso {
             Gso::None => written += 1,
             _ => {
-                let segments = Segmenter::new(*header, &mut frame, 0).expect("it can be split");
+                let segments = Segmenter::new(*header, &mut frame, 0)
+                    .expect("coalesced frame should be segmentable");
                 assert_eq!(segments.count(), parts.len() - 1);
                 written += segments.count();
             }
@@ -91,10 +92,10 @@ fn from_node(packets: &[&[u8]]) {
         }
     }
     coalescer.flush(&mut write);
-    assert_eq!(merged, written, "a frame was lost or doubled");
+    assert_eq!(merged, written, "a frame was lost or duplicated");
 }
 
-/// What the kernel gives to be sent.
+/// Processes an outgoing packet from the kernel.
 fn from_container(packet: &[u8]) {
     let Some((header, frame)) = packet.split_first_chunk::<{ virtio_net::LENGTH }>() else {
         return;
@@ -110,7 +111,7 @@ fn from_container(packet: &[u8]) {
     }
 }
 
-/// Datagrams from anywhere.
+/// Processes a datagram from an unauthenticated source.
 fn from_unknown_host(datagram: &[u8]) {
     let from = SocketAddr::from((ENDPOINTS.source, 51820));
     MESH_PORT.reset_limits();

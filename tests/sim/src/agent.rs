@@ -1,5 +1,5 @@
-//! A worker that runs nothing: it registers with whichever manager leads, and reports of each task
-//! that it is where it is to be, after a while. Some tasks fail, and some agents fall silent.
+//! Simulated worker agent. It registers with the current leader and advances each task toward its desired state without
+//! running containers. Tasks and agents fail at random.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use tonic::{Request, Status};
 use crate::lifecycle::CLUSTER_ID;
 use crate::world::World;
 
-/// Between two looks at its tasks.
+/// Interval between heartbeats and task state updates.
 const TICK: Duration = Duration::from_millis(400);
-/// What a task goes through on its way to running.
+/// Task states on the path to `Running`, in order.
 const STEPS: [TaskState; 5] = [
     TaskState::Accepted,
     TaskState::Preparing,
@@ -36,26 +36,26 @@ const STEPS: [TaskState; 5] = [
     TaskState::Running,
 ];
 
-/// A task as its agent knows it.
+/// The agent's local state for a task.
 struct LocalTask {
     desired: TaskState,
     state: TaskState,
-    /// Whether the managers know the state.
+    /// Whether the current state has been reported to the managers.
     is_reported: bool,
 }
 
-/// How an agent fails while there is trouble.
+/// Faults that an agent exhibits while fault injection is enabled.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AgentFaults {
-    /// Its node goes down now and then, and all that runs there.
+    /// Whether the node occasionally crashes, which fails all of its tasks.
     pub crashes: bool,
-    /// It repeats old reports in any order.
+    /// Whether the agent resends old status reports in random order.
     pub repeats_reports: bool,
-    /// Looks at its tasks that it leaves out for each that it takes, on average.
+    /// Average number of ticks skipped per status report.
     pub skipped_ticks: u32,
 }
 
-/// Old reports that an agent keeps to repeat them.
+/// Maximum number of old status reports retained for resending.
 const MAX_OLD_REPORTS: usize = 30;
 
 pub struct Agent {
@@ -72,16 +72,14 @@ impl Agent {
         Self { world, node_id, faults, tasks: BTreeMap::new(), reported: VecDeque::new() }
     }
 
-    /// Serves until told to stop.
+    /// Runs until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             if let Some(dispatcher) = self.leader() {
                 let result = stop.run_until_cancelled(self.serve(&dispatcher)).await;
                 if let Some(Err(status)) = result {
                     let (node_id, reason) = (&self.node_id, status.message());
-                    self.world
-                        .trace
-                        .record(format!("agent {node_id} is without manager: {reason}"));
+                    self.world.trace.record(format!("agent {node_id} lost its session: {reason}"));
                 }
             }
             let delay = self.world.millis(100..1500);
@@ -89,7 +87,7 @@ impl Agent {
         }
     }
 
-    /// One of those that lead, or believe so.
+    /// Returns the dispatcher of a random manager that considers itself leader.
     fn leader(&self) -> Option<Dispatcher> {
         let instances =
             self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
@@ -114,7 +112,7 @@ impl Agent {
     async fn serve(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
         let session = dispatcher.session(self.request(SessionRequest::default())).await?;
         let mut session = session.into_inner();
-        let closed = || Status::unavailable("the session has ended");
+        let closed = || Status::unavailable("session closed");
         let session_id = session.next().await.ok_or_else(closed)??.session_id;
         let request = self.request(AssignmentsRequest { session_id: session_id.clone() });
         let mut assignments = dispatcher.assignments(request).await?.into_inner();
@@ -129,7 +127,7 @@ impl Agent {
                             self.crash();
                         }
                         tokio::time::sleep(self.world.millis(500..9000)).await;
-                        return Err(Status::unavailable("the agent was cut off"));
+                        return Err(Status::unavailable("agent disconnected"));
                     }
                     let session_id_now = session_id.clone();
                     let beat =
@@ -170,7 +168,7 @@ impl Agent {
         }
     }
 
-    /// All that ran has ended with its node.
+    /// Simulates a node crash by failing all started tasks.
     fn crash(&mut self) {
         for local in self.tasks.values_mut().filter(|local| local.state >= TaskState::Starting) {
             local.state = local.state.max(TaskState::Failed);
@@ -178,7 +176,7 @@ impl Agent {
         }
     }
 
-    /// Adds old reports, if this agent repeats them.
+    /// Appends old status reports if `repeats_reports` is set.
     fn add_old_reports(&mut self, updates: &mut Vec<TaskStatusUpdate>) {
         self.reported.extend(updates.iter().cloned());
         while self.reported.len() > MAX_OLD_REPORTS {
@@ -192,7 +190,7 @@ impl Agent {
         }
     }
 
-    /// Moves its tasks on and says so.
+    /// Advances all tasks by one step and reports the changes.
     async fn report(&mut self, dispatcher: &Dispatcher, session_id: &str) -> Result<(), Status> {
         let world = Arc::clone(&self.world);
         for local in self.tasks.values_mut() {
@@ -231,7 +229,7 @@ fn assigned_task(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
     }
 }
 
-/// Where a task is one step later.
+/// Returns the next state of a task.
 fn step(world: &World, local: &LocalTask) -> TaskState {
     if local.state > TaskState::Running {
         return local.state;

@@ -1,20 +1,20 @@
-//! The command line: which scenario, which seeds.
+//! Command-line parsing.
 
-/// The scenarios that there are: name, and what happens in it. The first is what runs unless another is named.
+/// Names and descriptions of the available scenarios. The first is the default.
 pub type ScenarioList<'a> = &'a [(&'a str, &'a str)];
 
-/// What to run.
+/// Command-line options.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The first seed.
+    /// First seed.
     pub seed: u64,
-    /// How many, counting up.
+    /// Number of consecutive seeds to run.
     pub seeds: u64,
-    /// Name of a known scenario.
+    /// Scenario name.
     pub scenario: String,
-    /// How long things go wrong, simulated seconds; where a scenario has such a time.
+    /// Duration of fault injection in simulated seconds, for scenarios that use it.
     pub storm_secs: u64,
-    /// Whether every event is printed.
+    /// Whether to print every event.
     pub verbose: bool,
 }
 
@@ -26,20 +26,20 @@ impl Options {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let mut value =
-                || args.next().ok_or_else(|| format!("{arg} needs a value\n{}", usage()));
+                || args.next().ok_or_else(|| format!("{arg} requires a value\n{}", usage()));
             match arg.as_str() {
                 "--seed" => options.seed = number(arg, value()?)?,
                 "--seeds" => options.seeds = number(arg, value()?)?.max(1),
                 "--scenario" => options.scenario = value()?.clone(),
                 "--storm" => options.storm_secs = number(arg, value()?)?,
                 "--verbose" => options.verbose = true,
-                _ => return Err(format!("there is no option {arg}\n{}", usage())),
+                _ => return Err(format!("unknown option {arg}\n{}", usage())),
             }
         }
         if scenarios.iter().any(|(name, _)| *name == options.scenario) {
             Ok(options)
         } else {
-            Err(format!("there is no scenario {}\n{}", options.scenario, usage()))
+            Err(format!("unknown scenario {}\n{}", options.scenario, usage()))
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Clients: each does one thing after the other with the registers and remembers what it was told.
+//! Simulated clients that perform sequential register operations and record the results.
 //!
-//! A register is a secret of a known name; its value is in its data. Clients follow the leader,
-//! retry with the same request id, and read behind a read barrier, as the manager's API does.
+//! A register is a secret with a fixed name and the value in its data. Like the manager API, clients follow leader
+//! redirects, retry with the same request ID, and read after a read barrier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::host::{Instance, index_from_node_id};
 use crate::world::World;
 
 pub const REGISTERS: usize = 3;
-/// Names that clients fight over.
+/// Number of config names that clients contend for.
 const NAMES: usize = 4;
-/// How often a client tries before it gives up without an answer.
+/// Maximum number of attempts per operation.
 const MAX_ATTEMPTS: usize = 4;
 
-/// Why a write's transaction changed nothing.
+/// Reason why a write transaction was aborted.
 enum WriteError {
-    /// The register holds another value.
+    /// The register has a different value.
     Mismatch,
     Failed(StoreError),
 }
@@ -34,14 +34,14 @@ impl From<StoreError> for WriteError {
     }
 }
 
-/// How a write ended, as far as the client knows.
+/// Result of a write from the client's point of view.
 enum Outcome {
     Done,
-    /// The register held another value.
+    /// The register had a different value.
     Mismatch,
-    /// Certainly nothing was changed.
+    /// The write was definitely not applied.
     Unchanged(StoreError),
-    /// Something may have been changed, or may be yet.
+    /// The write may have been applied, or may still be applied later.
     Unknown,
 }
 
@@ -49,7 +49,7 @@ pub struct Client {
     pub world: Arc<World>,
     pub recorder: Arc<Recorder>,
     pub number: usize,
-    /// The host that it believes to lead.
+    /// Host that the client assumes to be the leader.
     target: usize,
     count: u64,
 }
@@ -60,7 +60,7 @@ impl Client {
         Self { world, recorder, number, target: 0, count: 0 }
     }
 
-    /// Works until told to stop; always finishes what it has begun.
+    /// Runs until `stop` is cancelled. An operation in progress is always completed.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut last_values: [Value; REGISTERS] = [None; REGISTERS];
         while !stop.is_cancelled() {
@@ -86,13 +86,13 @@ impl Client {
         }
     }
 
-    /// A value that nobody else writes.
+    /// Returns a value that is unique across all clients.
     fn unique_value(&mut self) -> u64 {
         self.count += 1;
         self.number as u64 * 1_000_000 + self.count
     }
 
-    /// Somebody to ask: the one it last heard of, or anyone.
+    /// Selects the target manager: the last known leader if it is running, otherwise a random one.
     fn pick_manager(&mut self) -> Option<(usize, Instance)> {
         if let Some(instance) = self.world.instance(self.target) {
             return Some((self.target, instance));
@@ -103,7 +103,7 @@ impl Client {
         Some((self.target, self.world.instance(self.target)?))
     }
 
-    /// Where to go next.
+    /// Switches to the leader named in `error`, or to a random host.
     fn redirect(&mut self, error: &StoreError) {
         let hinted = match error {
             StoreError::NotLeader { leader: Some(leader) } => index_from_node_id(&leader.node_id),
@@ -114,7 +114,7 @@ impl Client {
             hinted.unwrap_or_else(|| self.world.with_rng(|rng| rng.random_range(0..hosts)));
     }
 
-    /// Reads a register; `None`: no answer.
+    /// Reads a register. Returns `None` if all attempts fail.
     pub async fn read(&mut self, register: usize) -> Option<Value> {
         let pending = self.recorder.begin(register, None);
         for _ in 0..MAX_ATTEMPTS {
@@ -154,11 +154,11 @@ impl Client {
             };
             match outcome {
                 Outcome::Done => {
-                    self.log(format!("register {register}: {from:?} becomes {to:?}"));
+                    self.log(format!("register {register}: swapped {from:?} for {to:?}"));
                     self.recorder.end(pending, Op::Swapped(from, to));
                     return Outcome::Done;
                 }
-                // An earlier try may still be on its way.
+                // An earlier attempt may still be in flight.
                 Outcome::Mismatch if maybe_applied => break,
                 Outcome::Mismatch => {
                     self.log(format!("register {register} is not {from:?}"));
@@ -170,7 +170,9 @@ impl Client {
             }
             tokio::time::sleep(self.world.millis(20..200)).await;
         }
-        self.log(format!("register {register}: does not know whether {from:?} became {to:?}"));
+        self.log(format!(
+            "register {register}: outcome of swapping {from:?} for {to:?} is unknown"
+        ));
         if maybe_applied {
             self.recorder.end(pending, Op::Unknown(from, to));
         } else {
@@ -201,7 +203,7 @@ impl Client {
         }
     }
 
-    /// Makes, or removes, something whose name others want too.
+    /// Creates or removes a config with a name that other clients also use.
     async fn contend(&mut self) {
         let name = format!("u{}", self.world.with_rng(|rng| rng.random_range(0..NAMES)));
         let id = self.world.with_rng(swarm_api::id::new_id);
@@ -223,7 +225,7 @@ impl Client {
         self.world.trace.record(format!("client {} {message}", self.number));
     }
 
-    /// Waits until a write of its own is acknowledged.
+    /// Retries a write until it is acknowledged, and returns the elapsed time. Fails after `timeout`.
     pub async fn wait_for_write(&mut self, timeout: Duration) -> Result<Duration, String> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < timeout && !self.world.aborted.is_cancelled() {
@@ -260,7 +262,6 @@ fn config(id: &str, name: &str) -> Config {
     Config { id: id.to_owned(), spec: Some(spec), ..Config::default() }
 }
 
-/// Compare and swap.
 fn compare_and_swap(
     tx: &mut Transaction,
     name: &str,

@@ -1,21 +1,21 @@
-//! How well the network between the hosts works.
+//! Simulated network conditions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How well messages get through.
+/// Partitions, loss and latency of the network.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Conditions {
-    /// From, to: nothing gets through.
+    /// Directed links (from, to) that drop all messages.
     pub cut: BTreeSet<(usize, usize)>,
     /// Probability that a message is lost.
     pub loss: f64,
-    /// Probability that a message comes a second time.
+    /// Probability that a message is duplicated.
     pub duplication: f64,
-    /// Probability that a message takes long, up to the longest.
+    /// Probability of a latency spike of up to `max_spike`.
     pub spike: f64,
     pub max_spike: Duration,
-    /// What a message usually takes, milliseconds.
+    /// Normal latency range in milliseconds.
     pub latency_ms: (u64, u64),
 }
 
@@ -27,7 +27,7 @@ impl Default for Conditions {
 }
 
 impl Conditions {
-    /// Cuts every link between the two sides.
+    /// Cuts all links between the two groups, in both directions.
     pub fn partition(&mut self, one: &[usize], other: &[usize]) {
         for a in one {
             for b in other {
@@ -37,7 +37,7 @@ impl Conditions {
         }
     }
 
-    /// All links work again, and well.
+    /// Restores all links and the default conditions.
     pub fn heal(&mut self) {
         *self = Self::default();
     }

@@ -1,24 +1,24 @@
-//! How long writes to a host's disk take.
+//! Simulated disk write latency.
 
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// What the hosts' disks are like.
+/// Latency profile of the hosts' disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DiskLatency {
-    /// They differ, and each is very slow now and then.
+    /// Latency varies between disks, with occasional long stalls.
     #[default]
     Uneven,
-    /// None is ever slow.
+    /// No stalls.
     Even,
-    /// Others write to them all the time.
+    /// Consistently slow, as if shared with other writers.
     Busy,
 }
 
 impl DiskLatency {
-    /// The times that the writes to one disk take, one after the other.
+    /// Returns a generator of write latencies for one disk.
     pub fn sampler(self, rng: &mut StdRng) -> Box<dyn FnMut() -> Duration + Send> {
         let max_millis = rng.random_range(1..8_u64);
         let mut disk_rng = StdRng::seed_from_u64(rng.random());

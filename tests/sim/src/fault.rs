@@ -1,4 +1,4 @@
-//! What goes wrong, and when: one fault after the other, drawn by the seed.
+//! Fault injection. The seed determines the sequence of faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::host::node_id;
 use crate::membership;
 use crate::world::World;
 
-/// Makes things go wrong until told to stop.
+/// Injects random faults until `stop` is cancelled.
 pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
     let changing = Arc::new(tokio::sync::Mutex::new(()));
@@ -33,7 +33,7 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
             30..60 => partition(&world),
             60..70 => degrade_network(&world),
             70..82 => {
-                world.trace.record("the network heals");
+                world.trace.record("network healed");
                 world.conditions().heal();
             }
             82..86 => transfer_leadership(&world).await,
@@ -44,7 +44,7 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
             _ => {
                 let (world, changing) = (Arc::clone(&world), Arc::clone(&changing));
                 tasks.spawn(async move {
-                    // One change at a time.
+                    // Allow only one membership change at a time.
                     let Ok(_guard) = changing.try_lock() else { return };
                     change_membership(&world, host).await;
                 });
@@ -63,7 +63,7 @@ async fn crash_and_restart(world: &Arc<World>, host: usize, duration: Duration) 
     world.start(host).await;
 }
 
-/// Others fill the disk of a host, and remove after a while what they wrote.
+/// Fills a host's disk, and frees the space after a random delay.
 async fn fill_disk(world: &World, host: usize) {
     let available = world.with_rng(|rng| rng.random_range(0..100_000));
     world.limit_disk_space(host, Some(available));
@@ -80,7 +80,7 @@ async fn crash_all(world: &Arc<World>) {
     }
 }
 
-/// Cuts links: a part of the hosts from the rest, or one from another, one way or both.
+/// Creates a random partition: symmetric between two groups, or on individual one-way links.
 fn partition(world: &World) {
     let mut hosts: Vec<usize> = (0..world.settings.hosts).collect();
     world.with_rng(|rng| hosts.shuffle(rng));
@@ -89,13 +89,13 @@ fn partition(world: &World) {
             let index = world.with_rng(|rng| rng.random_range(1..hosts.len()));
             let (one, other) = hosts.split_at(index);
             world.conditions().partition(one, other);
-            format!("{} are cut off from {}", names(one), names(other))
+            format!("{} partitioned from {}", names(one), names(other))
         }
         1 => {
             let leader = world.leader().map_or(hosts[0], |(host, _)| host);
             let followers: Vec<usize> = hosts.into_iter().filter(|h| *h != leader).collect();
             world.conditions().partition(&[leader], &followers);
-            format!("the leader {} is cut off", node_id(leader))
+            format!("leader {} isolated", node_id(leader))
         }
         2 => {
             let from = world.leader().map_or(hosts[0], |(host, _)| host);
@@ -103,13 +103,13 @@ fn partition(world: &World) {
             for to in hosts.iter().filter(|to| **to != from).take(hosts.len() / 2) {
                 conditions.cut.insert((from, *to));
             }
-            format!("{} does not reach half of the others", node_id(from))
+            format!("{} cannot reach half of its peers", node_id(from))
         }
         _ => {
             let mut conditions = world.conditions();
             conditions.cut.insert((hosts[0], hosts[1]));
             conditions.cut.insert((hosts[2], hosts[0]));
-            format!("one-way cuts around {}", node_id(hosts[0]))
+            format!("one-way partitions around {}", node_id(hosts[0]))
         }
     };
     world.trace.record(message);
@@ -125,7 +125,8 @@ fn degrade_network(world: &World) {
         (small(rng), small(rng), small(rng), rng.random_range(4..60))
     });
     world.trace.record(format!(
-        "the network gets worse: {loss:.3} lost, {duplication:.3} twice, {spike:.3} late, {max_latency} ms"
+        "network degraded: loss {loss:.3}, duplication {duplication:.3}, spikes {spike:.3}, \
+         latency {max_latency} ms"
     ));
     let mut conditions = world.conditions();
     (conditions.loss, conditions.duplication, conditions.spike) = (loss, duplication, spike);
@@ -134,9 +135,9 @@ fn degrade_network(world: &World) {
 
 async fn transfer_leadership(world: &Arc<World>) {
     let Some((host, instance)) = world.leader() else { return };
-    world.trace.record(format!("{} hands over", node_id(host)));
+    world.trace.record(format!("{} transfers leadership", node_id(host)));
     let transfer = instance.terminated.run_until_cancelled(instance.replica.transfer_leadership());
-    // It may find nobody; then it leads on.
+    // If no successor is available, the manager remains leader.
     let _ = tokio::time::timeout(Duration::from_secs(3), transfer).await;
 }
 

@@ -1,7 +1,7 @@
-//! What clients did and were told, and whether some single order of it all explains every answer.
+//! Records client operations and checks the history for linearizability.
 //!
-//! The search is a library's (Wing and Gong's, with Lowe's memory of dead ends). Registers are
-//! checked one by one, which is as good as all at once.
+//! The search is provided by a library (the Wing-Gong algorithm with Lowe's memoization). Each register is checked
+//! separately, which is equivalent to checking all of them together.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,23 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
 
-/// A value of a register; each is written at most once. `None`: there is no such object.
+/// Register value; `None` if the object does not exist. Each value is written at most once.
 pub type Value = Option<u64>;
 
 /// An operation with its outcome.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Op {
-    /// Was told this value.
+    /// Read that returned this value.
     Read(Value),
-    /// Replaced the first by the second.
+    /// Successful swap from the first value to the second.
     Swapped(Value, Value),
-    /// Was refused, because the value was not this one.
+    /// Swap that was rejected because the register did not have this value.
     Rejected(Value),
-    /// Was told nothing: may have replaced the first by the second, or may yet.
+    /// Swap without a response. It may have been applied, or may still be applied later.
     Unknown(Value, Value),
 }
 
-/// A register.
+/// Sequential specification of a compare-and-swap register.
 struct Register;
 
 impl Specification for Register {
@@ -42,13 +42,13 @@ impl Specification for Register {
             Op::Read(value) => (value == *state, *state),
             Op::Swapped(from, to) => (from == *state, to),
             Op::Rejected(from) => (from != *state, *state),
-            // What finds another value changes nothing; so does what never came.
+            // A swap that finds a different value has no effect, which also models a lost request.
             Op::Unknown(from, to) => (true, if from == *state { to } else { *state }),
         }
     }
 }
 
-/// An operation that began and has not ended.
+/// Handle to an operation in progress.
 pub struct PendingOp {
     register: usize,
     number: usize,
@@ -61,13 +61,13 @@ pub struct Recorder {
 
 #[derive(Default)]
 struct Inner {
-    /// Beginnings and ends in the order in which they happened, by register.
+    /// Invocations (`true`) and responses (`false`) per register, in chronological order.
     events: BTreeMap<usize, Vec<(usize, bool)>>,
     outcomes: Vec<Option<Op>>,
 }
 
 impl Recorder {
-    /// A client begins an operation, which is this if it is never told the outcome.
+    /// Records the invocation of an operation. `fallback` is its outcome if no response is recorded.
     pub fn begin(&self, register: usize, fallback: Option<Op>) -> PendingOp {
         let mut inner = self.inner.lock();
         let number = inner.outcomes.len();
@@ -76,23 +76,23 @@ impl Recorder {
         PendingOp { register, number }
     }
 
-    /// It was told the outcome.
+    /// Records the outcome of an operation.
     pub fn end(&self, pending: PendingOp, outcome: Op) {
         let mut inner = self.inner.lock();
         inner.outcomes[pending.number] = Some(outcome);
-        // One without an answer may take effect at any time up to the end of the run.
+        // An operation without a response may take effect at any time until the end of the run.
         if !matches!(outcome, Op::Unknown(..)) {
             inner.events.entry(pending.register).or_default().push((pending.number, false));
         }
     }
 
-    /// It certainly changed nothing, and told nothing.
+    /// Discards an operation that had no effect and returned no result.
     pub fn discard(&self, pending: PendingOp) {
         let mut inner = self.inner.lock();
         inner.outcomes[pending.number] = None;
     }
 
-    /// How many operations were answered, and how many were not.
+    /// Returns the number of operations with a known and with an unknown outcome.
     pub fn counts(&self) -> (usize, usize) {
         let inner = self.inner.lock();
         let unknown =
@@ -100,7 +100,7 @@ impl Recorder {
         (inner.outcomes.len() - unknown, unknown)
     }
 
-    /// Whether the answers make sense; which register's do not.
+    /// Checks linearizability. Fails with the history of the first register that violates it.
     pub fn check(&self) -> Result<(), String> {
         let inner = self.inner.lock();
         for (register, events) in &inner.events {
@@ -111,8 +111,7 @@ impl Recorder {
             let history = format!("{actions:?}");
             if !WGLChecker::<Register>::is_linearizable(History::from_actions(actions)) {
                 return Err(format!(
-                    "linearizability: no order explains what clients were told of register \
-                     {register}: {history}"
+                    "linearizability: history of register {register} is not linearizable: {history}"
                 ));
             }
         }
@@ -124,7 +123,7 @@ fn actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Act
     let mut actions = Vec::new();
     let mut open = Vec::new();
     for (number, is_call) in events {
-        // A read that was cut off says nothing.
+        // Skip reads that never completed.
         let Some(op) = outcomes[*number] else { continue };
         if *is_call {
             actions.push((*number, Action::Call(op)));

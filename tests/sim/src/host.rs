@@ -1,4 +1,4 @@
-//! One simulated host: a disk that outlives its managers, and the manager that runs now.
+//! Simulated host: a disk that persists across restarts, and the currently running manager.
 
 use swarm_manager::simulation::LeaderState;
 use swarm_raft_store::Replica;
@@ -6,26 +6,26 @@ use swarm_raft_store::simulation::{Disk, Entry, Processor, ReplicaStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// A manager from its start to its death.
+/// One run of a manager, from start to termination.
 #[derive(Clone)]
 pub struct Instance {
-    /// Counts the lives of this host, from 1.
+    /// Start counter of the host, starting at 1.
     pub generation: u32,
     pub replica: Replica,
-    /// Cancelled by its death: whoever waits for it learns nothing any more.
+    /// Cancelled when the manager terminates. Pending calls then return no result.
     pub terminated: CancellationToken,
-    /// Who leads, as this manager sees it; always nobody where only replicas run.
+    /// This manager's view of the leader. Always unknown in scenarios that run only replicas.
     pub leader_state: watch::Receiver<LeaderState>,
 }
 
-/// What was last seen of a life.
+/// Last observed state of an instance.
 #[derive(Default)]
 pub struct ObservedState {
     pub generation: u32,
     pub status: ReplicaStatus,
-    /// Its log, so far as it is in memory.
+    /// In-memory part of the log.
     pub log: Vec<Entry>,
-    /// Version of its tables.
+    /// Store version.
     pub version: u64,
 }
 
@@ -34,14 +34,14 @@ pub struct Host {
     pub processor: Processor,
     pub instance: Option<Instance>,
     pub start_count: u32,
-    /// The life that has the power, from before it is open; 0: none.
+    /// Generation of the instance that is powered on, or 0 if none. Set before the replica is opened.
     pub powered: u32,
-    /// By how much its wall clock is wrong, nanoseconds.
+    /// Wall clock offset in nanoseconds.
     pub skew: i64,
     pub observed: ObservedState,
 }
 
-/// Its name, 1 and up.
+/// Returns the node ID of a host, numbered from 1.
 pub fn node_id(host: usize) -> String {
     format!("n{}", host + 1)
 }
@@ -50,13 +50,13 @@ pub fn addr(host: usize) -> String {
     format!("n{}:2377", host + 1)
 }
 
-/// The host at an address made by [`addr`].
+/// Returns the host index for an address created by [`addr`].
 pub fn index_from_addr(addr: &str) -> Option<usize> {
     let digits = addr.strip_prefix('n')?.strip_suffix(":2377")?;
     digits.parse::<usize>().ok()?.checked_sub(1)
 }
 
-/// The host of a name made by [`node_id`].
+/// Returns the host index for an ID created by [`node_id`].
 pub fn index_from_node_id(node_id: &str) -> Option<usize> {
     node_id.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)
 }

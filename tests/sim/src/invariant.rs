@@ -1,5 +1,5 @@
-//! What must always hold, one law per file. A law is told what is seen, remembers what it needs,
-//! and says what is wrong. None is ever weakened to let a run pass.
+//! Safety invariants, one per module. Each invariant receives observations, keeps the state that it needs, and reports
+//! violations. Never weaken an invariant to make a run pass.
 
 use swarm_raft_store::View;
 use swarm_raft_store::simulation::{Entry, ReplicaStatus, RpcSummary};
@@ -26,47 +26,47 @@ mod unique_addresses;
 mod unique_names;
 mod version_monotonic;
 
-/// What a replica shows at one moment.
+/// State of a replica at one point in time.
 pub struct Observation<'a> {
     pub host: usize,
-    /// What this life showed before, with its log as it is now.
+    /// Previous observation of this instance, except that its log is already current.
     pub before: &'a ObservedState,
     pub status: &'a ReplicaStatus,
-    /// Entries of its log that were not seen there before.
+    /// Log entries added since the previous observation.
     pub new_entries: &'a [Entry],
     pub view: &'a View,
-    /// Of the tables; `None`: as before.
+    /// Digest of the store contents; `None` if unchanged.
     pub digest: Option<u64>,
 }
 
 impl Observation<'_> {
-    /// Its log, so far as it is in memory.
+    /// Returns the in-memory part of the log.
     pub fn log(&self) -> &[Entry] {
         &self.before.log
     }
 
-    /// The entry at an index, if it is in memory.
+    /// Returns the entry at `index`, if it is in memory.
     pub fn entry(&self, index: u64) -> Option<&Entry> {
         let first = self.log().first()?.index;
         self.log().get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 }
 
-/// One law.
+/// A property that must hold throughout a run.
 trait Invariant: Send {
-    /// A replica showed this.
+    /// Checks an observation of a replica.
     fn observe(&mut self, observe: &Observation<'_>) -> Result<(), String>;
 
-    /// A replica sent this.
+    /// Checks an RPC sent by a replica.
     fn observe_rpc(&mut self, _rpc: &RpcSummary) -> Result<(), String> {
         Ok(())
     }
 
-    /// A host's disk was taken away: it owes nothing to what it promised before.
+    /// Discards the state for a host with a wiped disk, which is no longer bound by its earlier votes.
     fn reset_host(&mut self, _host: usize) {}
 }
 
-/// All of them.
+/// The set of all invariants.
 pub struct Invariants(Vec<Box<dyn Invariant>>);
 
 impl Default for Invariants {

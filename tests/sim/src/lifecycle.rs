@@ -1,4 +1,4 @@
-//! Power for the hosts: managers start from what is on their disks, and end well or badly.
+//! Host lifecycle: starting managers from their disks, graceful stops and crashes.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,13 +14,13 @@ use crate::host::{Instance, addr, node_id};
 use crate::network::Link;
 use crate::world::World;
 
-/// Seals the simulated disks.
+/// Encryption key for the simulated disks.
 const KEY: [u8; 32] = [7; 32];
-/// Id of the simulated cluster.
+/// ID of the simulated cluster.
 pub const CLUSTER_ID: &str = "cluster";
 
 impl World {
-    /// Starts the manager of a host from what is on its disk.
+    /// Starts a host's manager from the state on its disk.
     pub async fn start(self: &Arc<Self>, host: usize) {
         let (disk, processor, generation) = {
             let mut hosts = self.hosts.lock();
@@ -32,19 +32,19 @@ impl World {
             host.powered = host.start_count;
             (host.disk.clone(), host.processor.clone(), host.start_count)
         };
-        self.trace.record(format!("{} starts, life {generation}", node_id(host)));
+        self.trace.record(format!("{} starts, generation {generation}", node_id(host)));
         let config =
             ReplicaConfig::new("", node_id(host), addr(host), KEY).with_simulation(disk, processor);
         let world = Arc::clone(self);
-        // Power that is on stays on, also if whoever switched it on does not wait until the manager is up.
+        // Spawn a task so that startup completes even if the caller is cancelled.
         let startup =
             tokio::spawn(async move { world.open_replica(host, generation, config).await });
         if let Err(error) = startup.await {
-            self.report_violation(format!("{} ended while it started: {error}", node_id(host)));
+            self.report_violation(format!("{} terminated during startup: {error}", node_id(host)));
         }
     }
 
-    /// The life of a manager from what is on its disk.
+    /// Opens the replica from disk and registers the new instance.
     async fn open_replica(
         self: &Arc<Self>,
         host: usize,
@@ -73,13 +73,13 @@ impl World {
                 self.observe(host);
             }
             Err(error) => self.report_violation(format!(
-                "{} does not start from what is on its disk: {error}",
+                "{} failed to start from its disk: {error}",
                 node_id(host)
             )),
         }
     }
 
-    /// Runs all that a leader runs whenever this manager leads.
+    /// Runs the leader services whenever this manager is the leader.
     fn spawn_term_runner(
         self: &Arc<Self>,
         host: usize,
@@ -100,39 +100,39 @@ impl World {
             if let Err(reason) = terms.run().await
                 && !terminated.is_cancelled()
             {
-                world.trace.record(format!("{} gives up: {reason}", node_id(host)));
-                // The world is there as long as anything runs in it.
+                world.trace.record(format!("{} failed: {reason}", node_id(host)));
+                // The receiver is owned by the world, which outlives all tasks.
                 let _ = world.failed_hosts.0.send(host);
             }
         });
     }
 
-    /// A replica that gives up without having lost its power has a bug.
+    /// Reports a fatal replica error as a violation, unless the host has lost power.
     fn watch_fatal_errors(self: &Arc<Self>, host: usize, instance: &Instance) {
         let (world, instance) = (Arc::clone(self), instance.clone());
         tokio::spawn(async move {
             let mut fatal = instance.replica.fatal();
             let result =
                 instance.terminated.run_until_cancelled(fatal.wait_for(Option::is_some)).await;
-            // Both may be seen at once.
+            // The error and the termination may be observed at the same time.
             if let Some(Ok(reason)) = result
                 && !instance.terminated.is_cancelled()
             {
                 let reason = reason.clone().unwrap_or_default();
-                world.report_violation(format!("{} cannot go on: {reason}", node_id(host)));
+                world.report_violation(format!("{} had a fatal error: {reason}", node_id(host)));
             }
         });
     }
 
-    /// Cuts the power of a host.
+    /// Simulates a power failure on a host.
     pub fn crash(self: &Arc<Self>, host: usize) {
         let Some(instance) = self.power_off(host) else { return };
-        self.trace.record(format!("{} loses its power", node_id(host)));
-        // What is left of it reaches nobody, and finds no disk.
+        self.trace.record(format!("{} loses power", node_id(host)));
+        // The old replica can no longer access the network or the disk.
         tokio::spawn(async move { instance.replica.shutdown().await });
     }
 
-    /// Stops the manager of a host in good order.
+    /// Stops a host's manager gracefully.
     pub async fn stop(self: &Arc<Self>, host: usize) {
         let Some(instance) = self.instance(host) else { return };
         self.trace.record(format!("{} is stopped", node_id(host)));
@@ -141,15 +141,15 @@ impl World {
         self.power_off(host);
     }
 
-    /// Leaves only so many bytes of a host's disk to its manager, or all of it again.
+    /// Limits the free space on a host's disk to `available` bytes, or removes the limit.
     pub fn limit_disk_space(&self, host: usize, available: Option<usize>) {
         let space = available
-            .map_or("room again".to_owned(), |available| format!("{available} bytes left"));
+            .map_or("unlimited space".to_owned(), |available| format!("{available} bytes free"));
         self.trace.record(format!("{} has {space} on its disk", node_id(host)));
         self.hosts.lock()[host].disk.set_free_space(available);
     }
 
-    /// Takes a host's disk away: the manager is dead and has forgotten everything.
+    /// Crashes a host and replaces its disk with an empty one.
     pub fn wipe(self: &Arc<Self>, host: usize) {
         self.crash(host);
         self.trace.record(format!("{} loses its disk", node_id(host)));
@@ -158,7 +158,7 @@ impl World {
         self.invariants.lock().reset_host(host);
     }
 
-    /// Keeps a host's processor busy: from now on whatever it does is late by this time.
+    /// Simulates CPU starvation by delaying all further work on a host.
     pub fn set_cpu_delay(&self, host: usize, delay: Duration) {
         self.hosts.lock()[host].processor.set_delay(delay);
     }
@@ -177,8 +177,8 @@ impl World {
     }
 }
 
-/// What a new cluster begins with. Its root is the one thing that no seed decides over; nothing
-/// depends on its bytes.
+/// Returns the initial cluster state. The root CA is the only value not derived from the simulation seed; its bytes do
+/// not affect the run.
 fn cluster_seed() -> Option<ClusterSeed> {
     Some(ClusterSeed {
         root: Root::generate(CLUSTER_ID, SystemTime::UNIX_EPOCH + Duration::from_secs(1)).ok()?,

@@ -1,8 +1,8 @@
-//! Whole groups of managers in one thread, on a network, clocks and disks that a seed decides over.
+//! Deterministic simulator that runs whole manager groups in one thread, with the network, clocks and disks controlled
+//! by a seed.
 //!
-//! Each seed runs in a process of its own, because a run must depend on nothing that another has
-//! left behind. `cargo xtask sim` runs it, and so does the test beside it. It draws no conclusions about
-//! speed: time here is simulated.
+//! Each seed runs in a separate process, so that no state leaks between runs. The simulator is invoked by `cargo xtask
+//! sim` and by this package's test. Time is simulated, so the results are not performance measurements.
 
 mod agent;
 mod cli;

@@ -1,4 +1,4 @@
-//! Changes of the group: managers are let in and removed, and some come back with an empty disk.
+//! Membership changes: adding and removing managers, and rejoining with an empty disk.
 
 use std::sync::Arc;
 
@@ -8,24 +8,23 @@ use swarm_raft_store::MemberState;
 use crate::host::{index_from_node_id, node_id};
 use crate::world::World;
 
-/// Starts the group on the first `size` hosts; the rest run, but are in no group.
+/// Starts all hosts and bootstraps a Raft group on the first `size` of them.
 pub async fn bootstrap(world: &Arc<World>, size: usize) -> Result<(), String> {
     for host in 0..world.settings.hosts {
         world.start(host).await;
     }
-    let first = world.instance(0).ok_or("the first manager does not run")?;
+    let first = world.instance(0).ok_or("first manager is not running")?;
     first.replica.bootstrap(random_raft_id(world)).await.map_err(|e| e.to_string())?;
     for host in 1..size {
-        let instance = world.instance(host).ok_or("a manager does not run")?;
+        let instance = world.instance(host).ok_or("manager is not running")?;
         instance.replica.prepare(random_raft_id(world)).await.map_err(|e| e.to_string())?;
-        let member = world.member(host, &instance.replica).ok_or("it has no raft id")?;
+        let member = world.member(host, &instance.replica).ok_or("manager has no Raft ID")?;
         let mut attempts = 0;
-        // A disk that hangs for longer than the leader's lease makes it refuse; whoever wants in
-        // asks again.
+        // The leader rejects the request if its disk stalls for longer than its lease, so retry.
         while let Err(error) = first.replica.add_member(member.clone()).await {
             attempts += 1;
             if attempts == MAX_JOIN_ATTEMPTS {
-                return Err(format!("{} is not let in: {error}", node_id(host)));
+                return Err(format!("failed to add {}: {error}", node_id(host)));
             }
             tokio::time::sleep(JOIN_RETRY_DELAY).await;
         }
@@ -33,7 +32,7 @@ pub async fn bootstrap(world: &Arc<World>, size: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// How often a host asks to be let in while nothing goes wrong but slow disks, and its pause.
+/// Maximum join attempts and the delay between them. Slow disks are the only fault during bootstrap.
 const MAX_JOIN_ATTEMPTS: usize = 10;
 const JOIN_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(500);
 
@@ -41,7 +40,7 @@ fn random_raft_id(world: &World) -> u64 {
     world.with_rng(|rng| rng.random_range(1..=u64::MAX))
 }
 
-/// The members, as the leader knows them.
+/// Returns the members according to the leader.
 pub fn members(world: &World) -> Vec<MemberState> {
     world.leader().map(|(_, instance)| instance.replica.members()).unwrap_or_default()
 }
@@ -52,7 +51,7 @@ fn is_member(world: &World, host: usize) -> bool {
     members(world).iter().any(is_voter)
 }
 
-/// Lets a host in: as a new member, or under its new Raft id.
+/// Adds a host to the group, as a new member or with a new Raft ID.
 pub async fn add(world: &Arc<World>, host: usize) {
     let Some(instance) = world.instance(host) else { return };
     if is_member(world, host) {
@@ -66,20 +65,20 @@ pub async fn add(world: &Arc<World>, host: usize) {
     }
     let Some(member) = world.member(host, &instance.replica) else { return };
     let Some((leader, leader_instance)) = world.leader() else { return };
-    world.trace.record(format!("{} lets {} in", node_id(leader), node_id(host)));
+    world.trace.record(format!("{} adds {}", node_id(leader), node_id(host)));
     let result = leader_instance
         .terminated
         .run_until_cancelled(leader_instance.replica.add_member(member))
         .await;
     let message = match result {
-        Some(Ok(())) => "is in".to_owned(),
+        Some(Ok(())) => "added".to_owned(),
         Some(Err(error)) => error.to_string(),
-        None => "the leader died".to_owned(),
+        None => "leader terminated".to_owned(),
     };
     world.trace.record(format!("{}: {message}", node_id(host)));
 }
 
-/// Removes a member; its disk is then taken, as that of a node that left.
+/// Removes a member and wipes its disk, like a node that left the cluster.
 pub async fn remove(world: &Arc<World>, host: usize) {
     let Some((leader, leader_instance)) = world.leader() else { return };
     if leader == host || members(world).iter().filter(|m| m.voter).count() < 3 {
@@ -92,15 +91,16 @@ pub async fn remove(world: &Arc<World>, host: usize) {
         Some(Ok(())) => {
             world.wipe(host);
             world.start(host).await;
-            "is out".to_owned()
+            "removed".to_owned()
         }
         Some(Err(error)) => error.to_string(),
-        None => "the leader died".to_owned(),
+        None => "leader terminated".to_owned(),
     };
     world.trace.record(format!("{name}: {message}"));
 }
 
-/// Whether every voter still has its disk and runs: only then may one lose it.
+/// Returns whether the group has at least three members, all of them running voters with their disks. Only then is it
+/// safe to lose a disk.
 pub fn is_intact(world: &World) -> bool {
     let members = members(world);
     let runs = |m: &MemberState| {
@@ -111,7 +111,7 @@ pub fn is_intact(world: &World) -> bool {
     members.iter().filter(|m| m.voter).count() >= 3 && members.iter().all(|m| m.voter && runs(m))
 }
 
-/// A member loses its disk and comes back under a new Raft id.
+/// Wipes a member's disk and rejoins it with a new Raft ID.
 pub async fn lose_disk(world: &Arc<World>, host: usize) {
     if !is_intact(world) || !is_member(world, host) {
         return;

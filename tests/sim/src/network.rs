@@ -1,5 +1,4 @@
-//! The network between the hosts: messages take their time, overtake each other, come twice or not at
-//! all, and links fail one way or both.
+//! Simulated network. Messages can be delayed, reordered, duplicated or lost, and links can fail in one or both directions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,13 +12,13 @@ use tokio_stream::StreamExt;
 use crate::host::{addr, index_from_addr, node_id};
 use crate::world::World;
 
-/// Probability that a cut link refuses a message at once, as a router without a way does. Otherwise the message is lost.
+/// Probability that a cut link rejects a message, like a router without a route, instead of dropping it.
 const REJECT_PROBABILITY: f64 = 0.3;
 
 enum Delivery {
     Arrives(Duration),
     Lost,
-    /// A router on the way refuses it.
+    /// Rejected by a router.
     Rejected(Duration),
 }
 
@@ -46,7 +45,7 @@ impl World {
     }
 }
 
-/// A manager's way to the others.
+/// A manager's Raft transport over the simulated network.
 pub struct Link {
     pub world: Arc<World>,
     pub host: usize,
@@ -78,13 +77,13 @@ impl Transport for Link {
     fn install_snapshot<'a>(&'a self, target: &'a Member, chunks: ChunkStream) -> RpcFuture<'a> {
         Box::pin(async move {
             let mut parts: Vec<Vec<u8>> = chunks.filter_map(Result::ok).collect().await;
-            // A connection may break in the middle.
+            // The connection may break mid-transfer.
             if self.world.chance(0.1) {
                 let len = self.world.with_rng(|rng| rng.random_range(0..parts.len()));
                 parts.truncate(len);
             }
             self.world.trace.record(format!(
-                "{} to {}: a snapshot in {} parts",
+                "{} to {}: snapshot in {} chunks",
                 node_id(self.host),
                 target.node_id,
                 parts.len()
@@ -94,13 +93,12 @@ impl Transport for Link {
     }
 }
 
-/// When a call without an answer fails: after this time without a sign of life, connections are closed, as `swarm-ca` sets
-/// them up.
+/// Time after which a call without a response fails. Matches the keepalive timeout that `swarm-ca` configures for connections.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn time_out(to: usize) -> RpcResult {
     tokio::time::sleep(KEEPALIVE_TIMEOUT).await;
-    unreachable(to, "the connection is dead")
+    unreachable(to, "connection timed out")
 }
 
 fn unreachable(to: usize, reason: &str) -> RpcResult {
@@ -121,7 +119,7 @@ impl Link {
             Delivery::Lost => return time_out(to).await,
             Delivery::Rejected(latency) => {
                 tokio::time::sleep(latency).await;
-                return unreachable(to, "no way there");
+                return unreachable(to, "no route to host");
             }
             Delivery::Arrives(latency) => latency,
         };
@@ -140,7 +138,7 @@ impl Link {
             ));
         }
         let (reply_tx, response) = oneshot::channel();
-        // Once sent, it is on its way, whoever still waits for the answer.
+        // Once sent, the message is delivered even if the caller stops waiting.
         let route = (self.host, to);
         tokio::spawn(deliver(Arc::clone(&self.world), route, payload, latency, Some(reply_tx)));
         match response.await {
@@ -179,7 +177,7 @@ async fn deliver(
     if let Delivery::Arrives(latency) = world.plan_delivery(to, from) {
         tokio::time::sleep(latency + world.cpu_delay(from)).await;
         world.observe(from);
-        // Whoever asked may have given up.
+        // The caller may have timed out.
         let _ = reply_tx.send(response);
     }
 }

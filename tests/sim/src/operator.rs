@@ -1,4 +1,4 @@
-//! An operator: creates, changes, scales and removes services through the managers' API.
+//! Simulated operator that creates, updates, scales and removes services through the control API.
 
 use std::sync::Arc;
 
@@ -18,17 +18,17 @@ use tonic::{Request, Status};
 
 use crate::world::World;
 
-/// What kind of services the operator likes.
+/// Kind of services that the operator creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
-    /// A few small ones that run anywhere.
+    /// A few small services without constraints.
     Simple,
-    /// Many, each hard to please in its own way, and nodes that are drained and opened again.
+    /// Many services with different constraints. Nodes are also drained and reactivated.
     Constrained,
 }
 
 impl Workload {
-    /// Services, and the most replicas of each.
+    /// Returns the number of services and the maximum replicas per service.
     fn sizes(self) -> (usize, u64) {
         match self {
             Self::Simple => (4, 4),
@@ -37,7 +37,7 @@ impl Workload {
     }
 }
 
-/// Works until told to stop.
+/// Runs until `stop` is cancelled.
 pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken) {
     let mut count = 0_u64;
     while !stop.is_cancelled() {
@@ -56,8 +56,8 @@ pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken)
             .run_until_cancelled(random_action(&world, &control, workload, count));
         let message = match action.await {
             Some(Ok(message)) => message,
-            Some(Err(status)) => format!("is refused: {}", status.message()),
-            None => "hears nothing".to_owned(),
+            Some(Err(status)) => format!("request rejected: {}", status.message()),
+            None => "received no response".to_owned(),
         };
         world.trace.record(format!("operator {message}"));
     }
@@ -94,7 +94,7 @@ async fn random_action(
             request.metadata_mut().insert(request_id::HEADER, id);
         }
         control.create_service(request).await?;
-        return Ok(format!("creates {name} with {replicas}"));
+        return Ok(format!("creates {name} with {replicas} replicas"));
     };
     if choice == 0 {
         control
@@ -114,10 +114,10 @@ async fn random_action(
     let request =
         UpdateServiceRequest { service_id, version, spec: Some(changed), ..Default::default() };
     control.update_service(Request::new(request)).await?;
-    Ok(format!("changes {name} to {replicas}{}", if choice < 4 { ", all new" } else { "" }))
+    Ok(format!("scales {name} to {replicas}{}", if choice < 4 { ", forced" } else { "" }))
 }
 
-/// Drains a worker, or opens one that was drained. Most are open.
+/// Reactivates a drained worker if there is one, and otherwise drains a random worker.
 async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status> {
     let nodes =
         control.list_nodes(Request::new(ListNodesRequest::default())).await?.into_inner().nodes;
@@ -126,7 +126,7 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
         |n: &&Node| n.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Drain);
     let index = world.with_rng(|rng| rng.random_range(0..workers.len().max(1)));
     let Some(node) = workers.iter().find(drained).or_else(|| workers.get(index)) else {
-        return Ok("finds no worker".to_owned());
+        return Ok("found no worker".to_owned());
     };
     let mut spec = node.spec.clone().unwrap_or_default();
     let drains = !drained(&node);
@@ -134,10 +134,10 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
     let version = node.meta.as_ref().and_then(|meta| meta.version);
     let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };
     control.update_node(Request::new(request)).await?;
-    Ok(format!("{} {}", if drains { "drains" } else { "opens" }, node.id))
+    Ok(format!("{} {}", if drains { "drains" } else { "activates" }, node.id))
 }
 
-/// Something that not every node has, or has only once.
+/// Adds a placement requirement selected by `number`: a port, constraint, replica limit, reservation or spread preference.
 fn add_constraints(spec: &mut ServiceSpec, number: usize) {
     let fast = UpdateConfig {
         parallelism: 8,

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own, as many at a time as there are processors.
+//! Runs multiple seeds in parallel, each in a separate process, with one process per CPU.
 
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::cli::Options;
 
-/// Runs all seeds; true: none broke a law. Prints every failure, and a line of figures at the end.
+/// Runs all seeds and returns whether all of them passed. Prints each failure and a final summary.
 pub fn run_all(options: &Options) -> bool {
     let start = Instant::now();
     let next = AtomicU64::new(options.seed);
@@ -34,7 +34,7 @@ pub fn run_all(options: &Options) -> bool {
     failed.sort_unstable();
     let elapsed = start.elapsed().as_secs_f64();
     println!(
-        "{}: seeds {} to {}: {} of {} without a violation, {elapsed:.1} s",
+        "{}: seeds {} to {}: {} of {} passed, {elapsed:.1} s",
         options.scenario,
         options.seed,
         end - 1,
@@ -43,7 +43,7 @@ pub fn run_all(options: &Options) -> bool {
     );
     for seed in &failed {
         println!(
-            "again: cargo xtask sim --scenario {} --storm {} --seed {seed}",
+            "to reproduce: cargo xtask sim --scenario {} --storm {} --seed {seed}",
             options.scenario, options.storm_secs
         );
     }
@@ -70,7 +70,7 @@ fn run_in_subprocess(options: &Options, seed: u64) -> bool {
             false
         }
         Err(error) => {
-            println!("seed {seed}: cannot be run: {error}");
+            println!("seed {seed}: failed to run: {error}");
             false
         }
     }

@@ -1,9 +1,7 @@
-//! Where all randomness of a simulated run comes from: the C library's `getrandom`, replaced in this
-//! binary.
+//! Deterministic randomness for the simulator, provided by overriding the C library's `getrandom`.
 //!
-//! Hash maps, the runtime's choices among what is ready, election timeouts and ids are all drawn
-//! from it in the end. A thread that was given a seed gets a stream of that seed; others get the
-//! kernel's.
+//! Hash map keys, the runtime's `select!` order, election timeouts and IDs all derive from this function. A seeded
+//! thread reads a pseudorandom stream; other threads read from the kernel.
 
 use std::cell::Cell;
 use std::ffi::{c_uint, c_void};
@@ -12,12 +10,12 @@ thread_local! {
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From here on this thread's randomness follows from `seed`. Before anything else on it.
+/// Seeds the current thread's randomness. Must be called before the thread uses any randomness.
 pub fn seed(seed: u64) {
     STREAM.set(Some(seed));
 }
 
-/// SplitMix64: one state, one output.
+/// Advances a SplitMix64 generator.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;
@@ -26,19 +24,19 @@ fn next(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Takes the place of the C library's function of this name.
+/// Overrides the C library function of the same name.
 ///
 /// # Safety
 ///
-/// `buffer` must be valid for writes of `length` bytes, as for the original.
-// SAFETY: the name is the C library's, and so are the signature and what it promises.
+/// `buffer` must be valid for writes of `length` bytes.
+// SAFETY: the signature and contract match the C library function that this symbol replaces.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
     let Some(mut state) = STREAM.get() else {
-        // SAFETY: the arguments are passed on as the caller, who vouches for them, gave them.
+        // SAFETY: the arguments are forwarded unchanged, and the caller guarantees their validity.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     };
-    // SAFETY: the caller vouches for `length` writable bytes; they are written before any is read.
+    // SAFETY: the caller guarantees `length` writable bytes, and they are initialized before the slice is created.
     let bytes = unsafe {
         std::ptr::write_bytes(buffer.cast::<u8>(), 0, length);
         std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length)

@@ -1,4 +1,4 @@
-//! What can be run: each scenario is a life of a group, from its founding to the last check.
+//! Scenario registry and runner. A scenario covers a manager group from bootstrap to the final checks.
 
 use std::panic;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ mod managers;
 mod old_leader;
 mod starved;
 
-/// A scenario.
 struct Scenario {
     name: &'static str,
     description: &'static str,
@@ -27,73 +26,73 @@ struct Scenario {
     run: fn(Arc<World>, Options) -> BoxFuture<'static, Result<String, String>>,
 }
 
-/// All there are; the first is what runs unless another is named.
+/// All scenarios. The first is the default.
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "chaos",
-        description: "faults of every kind under load, then healing",
+        description: "all fault types under load, followed by recovery",
         settings: chaos::settings,
         run: |world, options| Box::pin(chaos::run(world, options)),
     },
     Scenario {
         name: "old-leader",
-        description: "a leader without a quorum reaches one of a quorum (databendlabs/openraft#2080)",
+        description: "a leader without quorum can reach one member of a quorum (databendlabs/openraft#2080)",
         settings: |_| Settings::default(),
         run: |world, _| Box::pin(old_leader::run(world)),
     },
     Scenario {
         name: "equal-timeouts",
-        description: "survivors whose election timeouts hardly differ (databendlabs/openraft#1838)",
+        description: "elections with nearly identical timeouts (databendlabs/openraft#1838)",
         settings: equal_timeouts::settings,
         run: |world, _| Box::pin(equal_timeouts::run(world)),
     },
     Scenario {
         name: "starved",
-        description: "hosts without processor time keep their leader, and replace a dead one",
+        description: "CPU-starved hosts keep their leader and replace a failed one",
         settings: starved::settings,
         run: |world, _| Box::pin(starved::run(world)),
     },
     Scenario {
         name: "busy-disks",
-        description: "disks on which every write takes long: nobody loses a leader over them",
+        description: "slow disk writes must not cause a loss of leadership",
         settings: busy_disks::settings,
         run: |world, _| Box::pin(busy_disks::run(world)),
     },
     Scenario {
         name: "managers",
-        description: "whole managers with agents and an operator, through the same faults",
+        description: "full managers with agents and an operator, under the chaos faults",
         settings: managers::settings,
         run: |world, options| Box::pin(managers::run(world, options)),
     },
     Scenario {
         name: "fleet",
-        description: "one manager and hundreds of agents that crash, report late and repeat themselves",
+        description: "one manager and hundreds of agents with crashes and late or duplicate reports",
         settings: fleet::settings,
         run: |world, options| Box::pin(fleet::run(world, options)),
     },
     Scenario {
         name: "lying-disks",
-        description: "chaos on disks that lie about what is synced: the laws must find it",
+        description: "chaos on disks that ignore fsync; must report a violation",
         settings: |seed| Settings { lying_disks: true, ..chaos::settings(seed) },
         run: |world, options| Box::pin(chaos::run(world, options)),
     },
 ];
 
-/// Name of each scenario, and what happens in it.
+/// Returns the name and description of each scenario.
 pub fn list() -> Vec<(&'static str, &'static str)> {
     SCENARIOS.iter().map(|scenario| (scenario.name, scenario.description)).collect()
 }
 
-/// A run takes no longer than this, simulated.
+/// Maximum simulated duration of a run.
 const RUN_TIMEOUT: Duration = Duration::from_secs(900);
-/// Deep enough for unoptimised futures.
+/// Stack size in bytes, large enough for unoptimized futures.
 const STACK_SIZE: usize = 16 << 20;
 
-/// Set by a panic anywhere: in a task it would go unnoticed.
+/// Set by the panic hook, because a panic in a spawned task would otherwise be missed.
 static PANICKED: AtomicBool = AtomicBool::new(false);
 
-/// Runs one seed in this process; true: no law was broken. Prints a line of figures, or what led to
-/// the violation.
+/// Runs one seed in this process and returns whether all invariants held. Prints a summary line, or the events that
+/// preceded the violation.
 pub fn run_one(options: &Options) -> bool {
     let default_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -117,7 +116,7 @@ fn simulate(options: &Options) -> bool {
     let runtime = match builder.enable_time().start_paused(true).build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            println!("there is no runtime: {error}");
+            println!("failed to create runtime: {error}");
             return false;
         }
     };
@@ -128,7 +127,7 @@ fn simulate(options: &Options) -> bool {
         let run = world.aborted.run_until_cancelled(run);
         let outcome = match tokio::time::timeout(RUN_TIMEOUT, run).await {
             Ok(outcome) => outcome.unwrap_or_else(|| Ok(String::new())),
-            Err(_) => Err(format!("the run has not ended after {RUN_TIMEOUT:?}")),
+            Err(_) => Err(format!("run timed out after {RUN_TIMEOUT:?}")),
         };
         report(options, &world, outcome)
     })
@@ -136,7 +135,7 @@ fn simulate(options: &Options) -> bool {
 
 fn report(options: &Options, world: &World, outcome: Result<String, String>) -> bool {
     let (events, hash) = world.trace.digest();
-    let panicked = PANICKED.load(Ordering::SeqCst).then(|| "something panicked".to_owned());
+    let panicked = PANICKED.load(Ordering::SeqCst).then(|| "a task panicked".to_owned());
     let violation = world.violation().or(outcome.as_ref().err().cloned()).or(panicked);
     let Options { seed, scenario, .. } = options;
     let simulated = world.trace.now() as f64 / 1000.0;

@@ -1,5 +1,4 @@
-//! All that happened in a run, as lines: counted, hashed, the last of them kept for whoever must
-//! find out why.
+//! Event trace of a run. Events are counted and hashed, and the most recent are retained for debugging.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,10 +6,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Lines shown when a law is broken.
+/// Number of events printed after a violation.
 const TAIL_LEN: usize = 60;
 
-/// What was noted so far.
+/// Event log with simulated timestamps.
 pub struct Trace {
     start: Instant,
     verbose: bool,
@@ -29,12 +28,12 @@ impl Trace {
         Self { start: Instant::now(), verbose, inner: Mutex::new(inner) }
     }
 
-    /// Simulated milliseconds since the start.
+    /// Returns the simulated milliseconds since the start.
     pub fn now(&self) -> u128 {
         self.start.elapsed().as_millis()
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn record(&self, event: impl AsRef<str>) {
         let line = format!("{:>6} {}", self.now(), event.as_ref());
         if self.verbose {
@@ -49,13 +48,13 @@ impl Trace {
         inner.last.push_back(line);
     }
 
-    /// How many events there were, and a number that differs if any of them does.
+    /// Returns the number of events and a hash of all of them.
     pub fn digest(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.count, inner.hasher.finish())
     }
 
-    /// The last events, oldest first.
+    /// Returns the most recent events, oldest first.
     pub fn tail(&self) -> Vec<String> {
         let inner = self.inner.lock();
         inner.last.iter().cloned().collect()

@@ -1,5 +1,5 @@
-//! The simulated hosts and the network between them. Every event is noted in the trace, and every state that a replica shows
-//! is checked against the laws.
+//! Simulated hosts and network. Every event is recorded in the trace, and every observed replica state is checked
+//! against the invariants.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,21 +20,21 @@ use crate::host::{Host, Instance, ObservedState, addr, node_id};
 use crate::invariant::{Invariants, Observation};
 use crate::trace::Trace;
 
-/// The wall clock when a run starts, nanoseconds since the epoch.
+/// Wall clock time at the start of a run, in nanoseconds since the Unix epoch.
 const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
 
-/// How the replicas are set up.
+/// Configuration of the simulated hosts.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub hosts: usize,
     pub snapshot_every: u64,
     pub election: (Duration, Duration),
     pub disk_latency: DiskLatency,
-    /// Whether the disks lie about what is synced.
+    /// Whether the disks acknowledge syncs without persisting the data.
     pub lying_disks: bool,
-    /// Whether whole managers run, or only their replicas.
+    /// Whether to run full managers instead of only replicas.
     pub managers: bool,
-    /// How wrong a host's wall clock may be.
+    /// Maximum wall clock offset of a host.
     pub skew: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn disk(&self, rng: &mut StdRng) -> Disk {
         let disk = Disk::new(self.disk_latency.sampler(rng));
         if self.lying_disks { disk.ignoring_sync() } else { disk }
@@ -68,12 +68,12 @@ pub struct World {
     pub hosts: Mutex<Vec<Host>>,
     pub invariants: Mutex<Invariants>,
     violation: Mutex<Option<String>>,
-    /// Whether agents and tasks fail.
+    /// Whether agent and task faults are injected.
     faults_enabled: AtomicBool,
-    /// Hosts whose managers have given up.
+    /// Queue of hosts with a failed manager.
     pub failed_hosts:
         (mpsc::UnboundedSender<usize>, tokio::sync::Mutex<mpsc::UnboundedReceiver<usize>>),
-    /// Cancelled once a law is broken.
+    /// Cancelled when an invariant is violated.
     pub aborted: CancellationToken,
 }
 
@@ -106,40 +106,40 @@ impl World {
         })
     }
 
-    /// Draws from the run's randomness.
+    /// Calls a closure with the run's random number generator.
     pub fn with_rng<T>(&self, with_rng: impl FnOnce(&mut StdRng) -> T) -> T {
         with_rng(&mut self.rng.lock())
     }
 
-    /// Whether something happens that has this probability.
+    /// Returns `true` with the given probability.
     pub fn chance(&self, probability: f64) -> bool {
         self.with_rng(|rng| rng.random_bool(probability))
     }
 
-    /// A number of milliseconds.
+    /// Returns a random duration from a range of milliseconds.
     pub fn millis(&self, range: std::ops::Range<u64>) -> Duration {
         Duration::from_millis(self.with_rng(|rng| rng.random_range(range)))
     }
 
-    /// How the network is now.
+    /// Returns the current network conditions.
     pub fn conditions(&self) -> MutexGuard<'_, Conditions> {
         self.conditions.lock()
     }
 
-    /// The time of day on a host.
+    /// Returns a host's wall clock time in nanoseconds since the Unix epoch.
     pub fn now_ns(&self, host: usize) -> i64 {
         let skew = self.hosts.lock()[host].skew;
         EPOCH_NS + skew + i64::try_from(self.trace.now()).unwrap_or(0) * 1_000_000
     }
 
-    /// The clock of a host.
+    /// Returns a host's wall clock.
     pub fn clock(self: &Arc<Self>, host: usize) -> Clock {
         let world = Arc::clone(self);
         let nanos = move || u64::try_from(world.now_ns(host)).unwrap_or(0);
         Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos()))
     }
 
-    /// Whether agents and tasks are to fail now and then.
+    /// Returns whether agent and task faults are injected.
     pub fn faults_enabled(&self) -> bool {
         self.faults_enabled.load(Ordering::Relaxed)
     }
@@ -148,37 +148,37 @@ impl World {
         self.faults_enabled.store(faults_enabled, Ordering::Relaxed);
     }
 
-    /// The next host whose manager has given up.
+    /// Waits for a manager to fail and returns its host.
     pub async fn next_failed_host(&self) -> usize {
         match self.failed_hosts.1.lock().await.recv().await {
             Some(host) => host,
-            // The sender is part of the world.
+            // Unreachable: the world owns the sender.
             None => std::future::pending().await,
         }
     }
 
-    /// The manager that runs on a host.
+    /// Returns the manager running on a host.
     pub fn instance(&self, host: usize) -> Option<Instance> {
         self.hosts.lock()[host].instance.clone()
     }
 
-    /// How late a host does what it does.
+    /// Returns a host's current CPU delay.
     pub fn cpu_delay(&self, host: usize) -> Duration {
         self.hosts.lock()[host].processor.wakeup_delay()
     }
 
-    /// Whether this life of a host has not lost its power.
+    /// Returns whether this generation of a host is still powered on.
     pub fn is_powered(&self, host: usize, generation: u32) -> bool {
         self.hosts.lock()[host].powered == generation
     }
 
-    /// Hosts whose manager runs.
+    /// Returns the hosts with a running manager.
     pub fn running_hosts(&self) -> Vec<usize> {
         let hosts = self.hosts.lock();
         (0..hosts.len()).filter(|host| hosts[*host].instance.is_some()).collect()
     }
 
-    /// The host that leads the highest term, as it believes itself.
+    /// Returns the manager that claims leadership of the highest term.
     pub fn leader(&self) -> Option<(usize, Instance)> {
         let instances =
             self.running_hosts().into_iter().filter_map(|host| Some((host, self.instance(host)?)));
@@ -191,13 +191,13 @@ impl World {
             .map(|(_, host, instance)| (host, instance))
     }
 
-    /// The replica's member entry, once it has an id.
+    /// Returns the replica's member entry, or `None` if it has no Raft ID yet.
     pub fn member(&self, host: usize, replica: &Replica) -> Option<Member> {
         let raft_id = replica.raft_id()?;
         Some(Member { raft_id, node_id: node_id(host), addr: addr(host) })
     }
 
-    /// Checks what a host shows against the laws.
+    /// Checks a host's current state against the invariants.
     pub fn observe(&self, host: usize) {
         let mut hosts = self.hosts.lock();
         let Host { instance: Some(instance), observed, .. } = &mut hosts[host] else { return };
@@ -237,26 +237,26 @@ impl World {
         }
     }
 
-    /// Checks a message against the laws.
+    /// Checks an RPC against the invariants.
     pub fn observe_rpc(&self, rpc: &swarm_raft_store::simulation::RpcSummary) {
         if let Err(reason) = self.invariants.lock().observe_rpc(rpc) {
             self.report_violation(reason);
         }
     }
 
-    /// Ends the run: this must never happen.
+    /// Records an invariant violation and aborts the run.
     pub fn report_violation(&self, reason: String) {
         self.trace.record(format!("VIOLATION {reason}"));
         self.violation.lock().get_or_insert(reason);
         self.aborted.cancel();
     }
 
-    /// Why the run failed, if it did.
+    /// Returns the first violation, if any.
     pub fn violation(&self) -> Option<String> {
         self.violation.lock().clone()
     }
 
-    /// Version and digest of the tables of each host that runs.
+    /// Returns the index, store version and store digest of each running host.
     pub fn states(&self) -> Vec<(usize, u64, u64)> {
         let state = |host: usize| {
             let view = self.instance(host)?.replica.store().view();
@@ -266,7 +266,7 @@ impl World {
     }
 }
 
-/// Brings the picture of a log up to date; where what is new in it begins.
+/// Updates the observed log and returns the offset of the first new entry.
 fn refresh_log(observed: &mut ObservedState, replica: &Replica) -> usize {
     let first = replica.entries_from(0).first().map_or(u64::MAX, |entry| entry.index);
     if let Some(last) = observed.log.last().copied() {

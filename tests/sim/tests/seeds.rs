@@ -1,5 +1,5 @@
-//! A few seeds of every scenario in each test run; `cargo xtask sim` runs as many as one likes.
-#![allow(clippy::unwrap_used, reason = "a test states its expectations so")]
+//! Runs a few seeds of every scenario. Use `cargo xtask sim` for longer runs.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 use std::process::Command;
 
@@ -61,7 +61,7 @@ fn detects_disks_that_ignore_sync() {
 fn same_seed_is_deterministic() {
     for (scenario, seed) in [("chaos", "3"), ("chaos", "4"), ("managers", "3")] {
         let args = ["--scenario", scenario, "--seed", seed, "--storm", "5"];
-        // The line ends with the number of events and their hash.
+        // The output includes the event count and the trace hash.
         assert_eq!(run(&args), run(&args));
     }
 }
@@ -75,7 +75,7 @@ fn different_seeds_produce_different_traces() {
 #[test]
 fn rejects_invalid_arguments() {
     let (passed, text) = sim(&["--scenario", "peace"]);
-    assert!(!passed && text.contains("there is no scenario peace"), "{text}");
+    assert!(!passed && text.contains("unknown scenario peace"), "{text}");
     let (passed, text) = sim(&["--seed", "many"]);
     assert!(!passed && text.contains("--seed many: not a number"), "{text}");
 }

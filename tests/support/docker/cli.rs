@@ -1,4 +1,4 @@
-//! Docker's own command line, on the engine of a node.
+//! Runs the Docker CLI against a node.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::command::Outcome;
 use crate::external::find_tool;
 
-/// The program `docker`, as it talks to one node.
+/// The `docker` CLI, configured for one node.
 #[derive(Debug, Clone)]
 pub struct DockerCli {
     binary: PathBuf,
@@ -15,27 +15,27 @@ pub struct DockerCli {
 }
 
 impl DockerCli {
-    /// For a node of a cluster. None, with a message, if there is no such program.
+    /// Creates a CLI for `node`. Returns `None` and prints a skip message if `docker` is not installed.
     pub fn on(cluster: &Cluster, node: &str) -> Option<Self> {
         let host = format!("unix://{}", cluster.docker_socket(node).display());
         Some(Self { binary: find_tool("docker")?, host })
     }
 
-    /// The command `docker ARGS`, which is not started yet.
+    /// Builds the command `docker ARGS`.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(args).env("DOCKER_HOST", &self.host);
         command
     }
 
-    /// Runs a shell command, in which `docker` and other clients of its API talk to the node.
+    /// Runs a shell command with `DOCKER_HOST` set to the node.
     pub fn shell(&self, line: &str) -> Outcome {
         Outcome::run(&mut self.shell_command(line))
     }
 
-    /// The shell command, which is not started yet.
+    /// Builds the command for [`Self::shell`].
     pub fn shell_command(&self, line: &str) -> Command {
-        let dir = self.binary.parent().expect("programs are in a folder").display();
+        let dir = self.binary.parent().expect("binary path should have a parent").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("sh");
         command.args(["-c", line]).env("PATH", format!("{dir}:{path}"));

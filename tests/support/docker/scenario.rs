@@ -1,5 +1,5 @@
-//! A small swarm, made through the API in the steps of a file, and what is then asked for. `{NAME}` in a step stands for the id
-//! of what the step of that name made, or of what [`settle`] names.
+//! Runs a scripted scenario that creates a small swarm through the API and then queries it. `{NAME}` in a step expands
+//! to the ID of the object created by the step with that name, or to an ID recorded by [`settle`].
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 use super::{ApiResponse, Docker};
 use crate::wait::eventually;
 
-/// One line of the file.
+/// One line of the scenario file.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Step {
-    /// Makes an object, whose id goes by the step's name from then on.
+    /// Creates an object and records its ID under the step name.
     Post { id: String, post: String, body: Value },
-    /// Updates a service, and waits until that is done.
+    /// Updates a service and waits for the update to complete.
     Update { update: String, body: Value },
-    /// A question whose answer is looked at.
+    /// Sends a request and records the response.
     Get { get: String },
 }
 
-/// Ids by what steps call them.
+/// Object IDs by placeholder name.
 #[derive(Debug, Default)]
 struct Placeholders(BTreeMap<String, String>);
 
@@ -33,22 +33,25 @@ impl Placeholders {
     }
 
     fn expand_json(&self, body: &Value) -> Value {
-        serde_json::from_str(&self.expand(&body.to_string())).expect("ids need no escape")
+        serde_json::from_str(&self.expand(&body.to_string()))
+            .expect("IDs should not need JSON escaping")
     }
 }
 
-/// Takes all steps; gives what each question was, and its answer.
+/// Runs all steps and returns the path and response of each GET request.
 pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
     let (mut placeholders, mut responses) = (Placeholders::default(), Vec::new());
     for line in steps.lines() {
-        match serde_json::from_str(line).expect("a step") {
+        match serde_json::from_str(line).expect("invalid scenario step") {
             Step::Post { id, post, body } => {
                 let response =
-                    docker.post(&post, &placeholders.expand_json(&body)).expect("an answer");
+                    docker.post(&post, &placeholders.expand_json(&body)).expect("request failed");
                 assert_eq!(response.status, 201, "{post}: {}", response.body);
                 let keys = ["ID", "Id", "Name"].into_iter();
-                let object_id =
-                    keys.filter_map(|key| response.body[key].as_str()).next().expect("an id");
+                let object_id = keys
+                    .filter_map(|key| response.body[key].as_str())
+                    .next()
+                    .expect("response should contain an ID");
                 placeholders.0.insert(id, object_id.to_owned());
             }
             Step::Update { update, body } => {
@@ -58,7 +61,7 @@ pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
                 if responses.is_empty() {
                     settle(docker, &mut placeholders);
                 }
-                let response = docker.get(&placeholders.expand(&get)).expect("an answer");
+                let response = docker.get(&placeholders.expand(&get)).expect("request failed");
                 responses.push((get, response));
             }
         }
@@ -67,10 +70,10 @@ pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
 }
 
 fn update(docker: &Docker, service: &str, body: &Value) {
-    let version = docker.get(service).expect("an answer").body["Version"]["Index"].clone();
+    let version = docker.get(service).expect("request failed").body["Version"]["Index"].clone();
     let response = docker.post(&format!("{service}/update?version={version}"), body);
-    assert_eq!(response.expect("an answer").status, 200, "{service}");
-    eventually("the service is updated", || {
+    assert_eq!(response.expect("request failed").status, 200, "{service}");
+    eventually("service update completes", || {
         let body = docker.get(service)?.body;
         match body["UpdateStatus"]["State"].as_str() {
             Some("completed") => Ok(()),
@@ -79,7 +82,7 @@ fn update(docker: &Docker, service: &str, body: &Value) {
     });
 }
 
-/// Waits until everything is as it will stay, and names what was made by itself.
+/// Waits for the services to converge and records the IDs of the resulting tasks, node and containers.
 fn settle(docker: &Docker, placeholders: &mut Placeholders) {
     let web = wait_for_tasks(docker, "web", "running", 2);
     let plain = wait_for_tasks(docker, "plain", "running", 1);
@@ -99,7 +102,7 @@ fn settle(docker: &Docker, placeholders: &mut Placeholders) {
     }
 }
 
-/// One of the service's tasks, once so many are in that state.
+/// Waits until `count` tasks of the service are in `state` and returns the first.
 fn wait_for_tasks(docker: &Docker, service: &str, state: &str, count: usize) -> Value {
     let filters = json!({ "service": [service] });
     eventually(&format!("{count} tasks of {service} are {state}"), || {

@@ -1,11 +1,11 @@
-//! What an answer looks like, whatever it says: its keys, and of each value its type or, of a text, its format.
+//! Reduces a JSON response to its shape: the keys, the type of each value, and the format of each string.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::{Map, Value};
 
-/// Keys as they are, values by their types. A list has the shape that covers all its elements.
+/// Replaces each value with its type. The elements of an array are merged into a single shape.
 pub fn shape(value: &Value) -> Value {
     match value {
         Value::Null => "null".into(),
@@ -23,7 +23,7 @@ pub fn shape(value: &Value) -> Value {
     }
 }
 
-/// Of a key that is an id, its format.
+/// Replaces a key that is an ID with its format.
 fn normalize_key(key: &str) -> String {
     match string_format(key) {
         format @ ("id" | "long id" | "digest") => format.to_owned(),
@@ -52,7 +52,7 @@ fn string_format(text: &str) -> &'static str {
     }
 }
 
-/// The shape that both have.
+/// Returns the union of two shapes.
 fn merge(a: Value, b: Value) -> Value {
     match (a, b) {
         (a, b) if a == b => a,
@@ -74,13 +74,13 @@ fn merge(a: Value, b: Value) -> Value {
             let all: BTreeSet<&str> = a.split('|').chain(b.split('|')).collect();
             Value::String(all.into_iter().collect::<Vec<_>>().join("|"))
         }
-        // Null beside something else says nothing of it.
+        // A null provides no type information.
         (Value::String(null), other) | (other, Value::String(null)) if null == "null" => other,
         (a, _) => a,
     }
 }
 
-/// How `ours` differs from `theirs`: a line for each key, with its path.
+/// Returns one line, with the key path, for each difference between `actual` and `reference`.
 pub fn differences(reference: &Value, actual: &Value) -> Vec<String> {
     let mut diffs = Vec::new();
     compare("", reference, actual, &mut diffs);
@@ -101,7 +101,7 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
             diffs.extend(extra.map(|key| format!("{path}.{key}: not there")));
         }
         (Value::Array(reference), Value::Array(actual)) => {
-            // One that is empty says nothing of the other.
+            // An empty array has no element shape to compare.
             if let (Some(reference), Some(actual)) = (reference.first(), actual.first()) {
                 compare(&format!("{path}[]"), reference, actual, diffs);
             }
@@ -113,7 +113,7 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
     }
 }
 
-/// Texts that are only text may be empty here and there; times, addresses and ids may not.
+/// Plain strings may be empty on either side; timestamps, addresses and IDs may not.
 fn is_compatible(reference: &str, actual: &str) -> bool {
     let plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
     let actual: Vec<&str> = actual.split('|').collect();

@@ -90,7 +90,7 @@ find_container() {
 }
 
 # check_restart SERVICE CGROUP OPTION...: kills and restarts the daemon, which must adopt the
-# container that find_container found.
+# container selected by find_container.
 check_restart() {
     service=$1
     shift

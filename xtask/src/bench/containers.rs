@@ -1,4 +1,4 @@
-//! Measures containers that people run by hand, by Docker's own command line and API.
+//! Benchmarks standalone containers through the Docker CLI and API.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,17 +12,17 @@ use super::report::{Metric, Report};
 use super::system::{IMAGE, System};
 use crate::process;
 
-/// How often each is done. The median is reported.
+/// Number of runs per measurement. The median is reported.
 const RUNS: usize = 25;
-/// Blocks of 64 KiB that a container writes to whoever has attached.
+/// Number of 64 KiB blocks that the container writes to the attached client.
 const BLOCKS: usize = 16_000;
-/// How long a start may take.
+/// Timeout for a container start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Adds the figures of the first node.
+/// Runs the measurements on the first node and adds them to the report.
 pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
     if !process::is_installed("docker") {
-        println!("skipped: no figures of containers by hand: this machine lacks docker");
+        println!("skipping standalone container measurements: docker is not installed");
         return Ok(());
     }
     let socket = system.docker_socket()?;
@@ -39,7 +39,7 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
     process::capture(&mut docker(&["run", "-d", "--name", "bench", IMAGE, "sleep", "86397"]))?;
     let exec = ["exec", "bench", "true"];
     add("docker exec … true", "ms", timed(|| Ok(docker(&exec)))?);
-    add("exec … true, by the system's own program", "ms", timed(|| system.client(&exec))?);
+    add("exec … true, with the native CLI", "ms", timed(|| system.client(&exec))?);
     process::capture(&mut docker(&["rm", "-f", "bench"]))?;
     let starts = (0..RUNS).map(|_| {
         let id = process::capture(&mut docker(&["create", IMAGE, "sleep", "86397"]))?;
@@ -47,16 +47,16 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
         process::capture(&mut docker(&["rm", "-f", id.trim()]))?;
         seconds
     });
-    add("start of a container, by the API", "ms", starts.collect::<Result<_>>()?);
+    add("container start through the API", "ms", starts.collect::<Result<_>>()?);
     let count = format!("count={BLOCKS}");
     let writes = docker(&["run", "--rm", IMAGE, "dd", "if=/dev/zero", "bs=64k", &count]);
     add("output through attach", "MB/s", vec![throughput(writes)?]);
     Ok(())
 }
 
-/// Milliseconds that each run of a command takes.
+/// Returns the duration of each run of a command in milliseconds.
 fn timed(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
-    // The first one unpacks the image, and makes what all of them need.
+    // Warm-up run that unpacks the image and creates shared resources.
     process::capture(&mut command()?)?;
     let run_once = |_| {
         let mut command = command()?;
@@ -67,9 +67,9 @@ fn timed(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
     (0..RUNS).map(run_once).collect()
 }
 
-/// Milliseconds until the engine says that a container runs.
+/// Starts a container through the API and returns the latency in milliseconds.
 fn start(socket: &Path, id: &str) -> Result<f64> {
-    let mut stream = UnixStream::connect(socket).context("connect to the engine")?;
+    let mut stream = UnixStream::connect(socket).context("failed to connect to the engine")?;
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let start_time = Instant::now();
     let request =
@@ -78,22 +78,22 @@ fn start(socket: &Path, id: &str) -> Result<f64> {
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     if !response.starts_with("HTTP/1.1 204") {
-        bail!("the engine started no container: {response}");
+        bail!("failed to start container: {response}");
     }
     Ok(start_time.elapsed().as_secs_f64() * 1000.0)
 }
 
-/// Megabytes a second that a command writes, which must be all of the blocks.
+/// Returns a command's output rate in MB/s. Fails if the output is incomplete.
 fn throughput(mut command: Command) -> Result<f64> {
     let expected = BLOCKS << 16;
     let start_time = Instant::now();
     let piped = command.stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = piped.spawn().context("run docker")?;
-    let mut output = child.stdout.take().context("its output is piped")?;
+    let mut child = piped.spawn().context("failed to run docker")?;
+    let mut output = child.stdout.take().context("stdout is not piped")?;
     let count = std::io::copy(&mut output, &mut std::io::sink())?;
     let seconds = start_time.elapsed().as_secs_f64();
     if !child.wait()?.success() || count != expected as u64 {
-        bail!("{count} of {expected} bytes came through docker's attach");
+        bail!("received {count} of {expected} bytes through attach");
     }
     Ok(expected as f64 / 1e6 / seconds)
 }

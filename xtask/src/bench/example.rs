@@ -1,4 +1,4 @@
-//! Measurements by example programs of the packages: built, run, their figures read as they come.
+//! Builds and runs benchmarks that are Cargo examples, and collects the metrics they print.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -9,8 +9,8 @@ use super::report::{Metric, Report};
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
-/// Measures clusters of release programs by an example of the end-to-end tests, which makes its own labs, and prints all of the
-/// report. As root.
+/// Runs an example from the end-to-end test package against the release binaries, and prints the report. The example
+/// creates its own labs. Requires root.
 pub fn measure_labs(example: &str, mut report: Report) -> Result<()> {
     setup::run()?;
     workspace::build_release()?;
@@ -22,8 +22,8 @@ pub fn measure_labs(example: &str, mut report: Report) -> Result<()> {
     Ok(())
 }
 
-/// Builds an example of a package in release mode and runs it as `prepare` says. Every line that is
-/// no figure is shown as it is.
+/// Builds a package's example in release mode and runs it after `prepare` has configured the command. Output lines that
+/// are not metrics are printed unchanged.
 pub fn measure(
     package: &str,
     example: &str,
@@ -33,7 +33,7 @@ pub fn measure(
     measure_with(package, example, &[], report, prepare)
 }
 
-/// As [`measure`], with features of the package that the example needs.
+/// Like [`measure`], but enables the given package features.
 pub fn measure_with(
     package: &str,
     example: &str,
@@ -48,18 +48,18 @@ pub fn measure_with(
     prepare(&mut command);
     command.stdout(Stdio::piped());
     println!("$ {}", process::display(&command));
-    let mut child = command.spawn().context("run the measurement")?;
-    let out = child.stdout.take().context("the measurement has no output")?;
+    let mut child = command.spawn().context("failed to start benchmark")?;
+    let out = child.stdout.take().context("benchmark stdout is not piped")?;
     for line in BufReader::new(out).lines() {
-        let line = line.context("read the measurement")?;
+        let line = line.context("failed to read benchmark output")?;
         match Metric::parse(&line) {
             Some(metric) => report.add(metric),
             None => println!("{line}"),
         }
     }
-    let status = child.wait().context("wait for the measurement")?;
+    let status = child.wait().context("failed to wait for benchmark")?;
     if !status.success() {
-        bail!("the measurement failed ({status})");
+        bail!("benchmark failed ({status})");
     }
     Ok(())
 }

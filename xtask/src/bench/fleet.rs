@@ -1,5 +1,5 @@
-//! `cargo xtask bench fleet [AGENTS] [TASKS]`: a simulated cluster that is given many tasks at once, by an example program
-//! of `manager`. What is simulated in it, that program says.
+//! `cargo xtask bench fleet [AGENTS] [TASKS]`: assigns many tasks to a simulated cluster in one burst. Runs the `fleet`
+//! example of the `manager` crate, which documents the simulation.
 
 use anyhow::{Context, Result, bail};
 
@@ -10,11 +10,11 @@ use crate::workspace;
 const AGENTS: usize = 1_000;
 const TASKS: usize = 50_000;
 
-/// Measures once, as large clusters take minutes.
+/// Runs the benchmark once, because large clusters take minutes.
 pub fn run(args: &[String]) -> Result<()> {
     let agents = parse_size("AGENTS", args.first(), AGENTS)?;
     let tasks = parse_size("TASKS", args.get(1), TASKS)?;
-    // On the disk of the repository, as `bench store`.
+    // Use the repository's disk, as `bench store` does.
     let target = workspace::metadata()?.target;
     let dir = target.join(format!("bench-fleet-{}", std::process::id()));
     let mut report = Report::default();
@@ -29,7 +29,7 @@ fn parse_size(name: &str, arg: Option<&String>, default: usize) -> Result<usize>
     let Some(arg) = arg else { return Ok(default) };
     let size = arg.parse().with_context(|| format!("bench fleet: {name} {arg}: not a number"))?;
     if size == 0 {
-        bail!("bench fleet: {name} 0: want 1 or more");
+        bail!("bench fleet: invalid {name} 0: expected at least 1");
     }
     Ok(size)
 }

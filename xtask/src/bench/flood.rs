@@ -1,5 +1,5 @@
-//! `cargo xtask bench flood [SECONDS]`: floods a manager in a lab and fails if it misses a target. With `SWARM_BIN_DIR` set, it
-//! measures the programs in that directory and builds nothing in release mode.
+//! `cargo xtask bench flood [SECONDS]`: floods a manager in a lab and fails if it misses a target. If `SWARM_BIN_DIR` is
+//! set, it measures the binaries in that directory and skips the release build.
 
 use anyhow::{Context, Result, ensure};
 
@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
-/// Runs the benchmark. `words` is empty or has the duration.
+/// Runs the benchmark. `args` is empty or contains the duration.
 pub fn run(args: &[String]) -> Result<()> {
     for arg in args {
         let seconds: u64 = arg.parse().with_context(|| format!("invalid SECONDS {arg}"))?;

@@ -1,5 +1,5 @@
-//! Measures how images are built, pushed and pulled: by Docker's command line with each system behind it, and by `buildah` and
-//! `skopeo` on the same machine.
+//! Benchmarks image builds, pushes and pulls with the Docker CLI against each system, and with `buildah` and `skopeo` on
+//! the same machine.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -13,9 +13,9 @@ use super::report::{Metric, Report};
 use super::system::System;
 use crate::{process, setup};
 
-/// How often an image is built anew, and how often out of the cache. The median is reported.
+/// Number of uncached and of cached builds. The median is reported.
 const BUILDS: usize = 5;
-/// Twelve steps.
+/// Dockerfile with twelve steps.
 const DOCKERFILE: &str = "\
 FROM busybox:latest
 WORKDIR /app
@@ -30,20 +30,20 @@ RUN chown -R 5:5 /var/lib/app
 USER 5
 CMD [\"cat\", \"size\"]
 ";
-/// What the image for the registry has more than its base: as much as a large application, which cannot be compressed.
+/// Number and size in bytes of the incompressible layers in the pushed image, which approximate a large application.
 const LAYERS: usize = 4;
 const LAYER_SIZE: u64 = 250_000_000;
 const MEGABYTES: f64 = 1000.0;
-/// Where the registry listens, in the network of the node that is measured.
+/// Registry address, in the network namespace of the measured node.
 const REGISTRY: &str = "localhost:5999";
-/// How long it may take to start.
+/// Timeout for the registry to start.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The folders that are built, and whatever else is needed. They are removed at the end.
+/// Temporary directory with the build contexts and other benchmark data. Removed on drop.
 pub struct WorkDir(PathBuf);
 
 impl WorkDir {
-    /// Makes them, with the base image as `docker save` writes it.
+    /// Creates the directory and the build contexts.
     pub fn new() -> Result<Self> {
         let dir = Self(std::env::temp_dir().join(format!("xtask-images-{}", std::process::id())));
         let write = |name: &str, text: &str| fs::write(dir.0.join(name), text);
@@ -73,7 +73,7 @@ impl WorkDir {
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        // `buildah` and `skopeo` mount a folder of each storage on itself, and leave it so.
+        // `buildah` and `skopeo` leave a bind mount on each storage directory.
         for storage in ["containers", "containers-2"] {
             let mounted = self.path(&format!("{storage}/overlay"));
             let _ = Command::new("umount").arg(mounted).stderr(Stdio::null()).status();
@@ -82,7 +82,7 @@ impl Drop for WorkDir {
     }
 }
 
-/// An empty registry in the network of a process.
+/// An empty registry running in the network namespace of a process.
 struct Registry(Child);
 
 impl Registry {
@@ -94,12 +94,12 @@ impl Registry {
         fs::write(&file, text)?;
         let mut command = in_netns(pid, "docker-registry");
         command.args(["serve", &file]).stdout(Stdio::null()).stderr(Stdio::null());
-        let registry = Self(command.spawn().context("start a registry")?);
+        let registry = Self(command.spawn().context("failed to start registry")?);
         let (start_time, address) = (Instant::now(), format!("http://{REGISTRY}/v2/"));
         let probe = ["wget", "-q", "-O", "-", &address];
         while !process::succeeds(in_netns(pid, "busybox").args(probe)) {
             if start_time.elapsed() > REGISTRY_TIMEOUT {
-                bail!("the registry does not answer within {} s", REGISTRY_TIMEOUT.as_secs());
+                bail!("registry did not respond within {} s", REGISTRY_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -114,7 +114,7 @@ impl Drop for Registry {
     }
 }
 
-/// A program in the network of a process.
+/// Returns a command that runs in the network namespace of process `pid`.
 fn in_netns(pid: u32, program: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args([&format!("--net=/proc/{pid}/ns/net"), program]);
@@ -127,13 +127,13 @@ fn time_command(mut command: Command) -> Result<f64> {
     Ok(start_time.elapsed().as_secs_f64())
 }
 
-/// The figures of a program that builds.
+/// Measures uncached and cached builds with one tool.
 fn measure_builds(
     name: &'static str,
     report: &mut Report,
     build: impl Fn(&[&str]) -> Command,
 ) -> Result<()> {
-    // The first one reads what the others find in the memory of the machine.
+    // Warm up the page cache.
     process::capture(&mut build(&["--no-cache"]))?;
     let mut add = |measure: &str, flags: &[&str]| -> Result<()> {
         let values: Result<_> = (0..BUILDS).map(|_| time_command(build(flags))).collect();
@@ -141,10 +141,10 @@ fn measure_builds(
         Ok(())
     };
     add("build of 12 steps", &["--no-cache"])?;
-    add("the same, all of it known", &[])
+    add("cached build of 12 steps", &[])
 }
 
-/// Adds the figures of the first node.
+/// Runs the measurements on the first node and adds them to the report.
 pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Result<()> {
     let host = format!("unix://{}", system.docker_socket()?.display());
     let docker = |args: &[&str]| {
@@ -172,7 +172,7 @@ fn report_throughput(name: &'static str, report: &mut Report, push: f64, pull: f
     report.add(Metric::for_system(name, "pull of 1 GB", "MB/s", vec![MEGABYTES / pull]));
 }
 
-/// Adds the figures of `buildah` and `skopeo`, which need no daemon. `base` is an archive of the base image.
+/// Measures the daemonless tools `buildah` and `skopeo`. `base` is an archive of the base image.
 pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Result<()> {
     let missing: Vec<&str> =
         ["buildah", "skopeo"].into_iter().filter(|name| !process::is_installed(name)).collect();
@@ -181,7 +181,7 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     }
     let (root, run) = (dir.path("containers"), dir.path("run"));
     let stored = |image: &str| format!("containers-storage:[overlay@{root}+{run}]{image}");
-    // A pull fetches only layers that are not there yet.
+    // Pull into empty storage, because existing layers would be skipped.
     let empty = |image: &str| format!("containers-storage:[overlay@{root}-2+{run}-2]{image}");
     let copy = |from: &str, to: &str| {
         let mut command = Command::new("skopeo");
@@ -193,7 +193,7 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     let buildah = |flags: &[&str], image: &str, path: &str| {
         let mut command = Command::new("buildah");
         command.args(["--root", &root, "--runroot", &run, "--storage-driver", "overlay"]);
-        // With a network of its own, a step would leave a bridge and rules of a firewall on this machine.
+        // Use host networking. Otherwise a build step would leave a bridge and firewall rules on this machine.
         command.args(["bud", "-q", "--layers", "--pull-never", "--network", "host"]);
         command.args(["-t", image]).args(flags).arg(path);
         command

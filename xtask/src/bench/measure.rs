@@ -1,4 +1,4 @@
-//! Measures every system in the same way, by its own client.
+//! Measurements that run identically on each system, through its native client.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,26 +10,26 @@ use super::system::{IMAGE, System};
 use super::{containers, memory};
 use crate::process;
 
-/// The command of every measured task. By its number, the processes are found on the machine.
+/// Command of every measured task. The unusual duration identifies the processes on the host.
 const TASK: [&str; 2] = ["sleep", "86397"];
-/// Flags of the services. The tasks ignore SIGTERM, and are killed after a second.
+/// Service flags. The tasks ignore SIGTERM and are killed after one second.
 const FLAGS: [&str; 2] = ["--stop-grace-period", "1s"];
-/// Numbers of nodes, tasks and runs. The median of the runs is reported.
+/// Cases as (nodes, tasks, runs). The median of the runs is reported.
 const CASES: &[(usize, usize, usize)] = &[(1, 1, 5), (1, 10, 3), (1, 100, 3), (3, 30, 3)];
-/// How long a start may take. The slowest system needs half a minute.
+/// Timeout for starting or removing a service. The slowest system takes about 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// How long to wait for idle processors, as other programs may use the machine.
+/// Maximum time to wait for idle CPUs, because other processes may be using the machine.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Makes a cluster of the system, measures it and removes it.
+/// Creates clusters of the system, runs all measurements, and removes the clusters.
 pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
     let mut nodes_up = 0;
     for &(nodes, tasks, runs) in CASES {
         if nodes != nodes_up {
             system.up(nodes)?;
             nodes_up = nodes;
-            // Unpacks the image and makes what every first task needs.
+            // Unpack the image and create the resources that the first task needs.
             warm_up(system, nodes)?;
             if nodes == 1 {
                 measure_memory(system, 0, report)?;
@@ -52,13 +52,13 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Starts a task on every node once, before the measurements.
+/// Runs tasks on every node once before measuring.
 pub fn warm_up(system: &dyn System, nodes: usize) -> Result<()> {
     create(system, "bench-warm", 4 * nodes, &[])?;
     remove(system, "bench-warm")
 }
 
-/// Seconds from the client's start until its list says that all tasks run.
+/// Creates a service and returns the seconds until `service ls` reports all tasks as running.
 pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> Result<f64> {
     let count = tasks.to_string();
     let mut args = vec!["service", "create", "--detach", "--name", name, "--replicas", &count];
@@ -81,20 +81,20 @@ pub fn create(system: &dyn System, name: &str, tasks: usize, flags: &[&str]) -> 
         }
         if start.elapsed() > TIMEOUT {
             let replicas = replicas.trim();
-            bail!("{} had {replicas} tasks of {name} after {TIMEOUT:?}", system.name());
+            bail!("{} had {replicas} running tasks of {name} after {TIMEOUT:?}", system.name());
         }
         sleep(POLL_INTERVAL);
     }
 }
 
-/// Removes a service and waits until nothing is left that could disturb the next measurement.
+/// Removes a service and waits for cleanup, so that it does not affect the next measurement.
 fn remove(system: &dyn System, name: &str) -> Result<()> {
     process::capture(&mut system.client(&["service", "rm", name])?)?;
     let start = Instant::now();
     while memory::processes().iter().any(|process| process.args.ends_with(&TASK.map(String::from)))
     {
         if start.elapsed() > TIMEOUT {
-            bail!("{} still runs tasks of {name} after {TIMEOUT:?}", system.name());
+            bail!("{} is still running tasks of {name} after {TIMEOUT:?}", system.name());
         }
         sleep(Duration::from_millis(100));
     }
@@ -102,22 +102,22 @@ fn remove(system: &dyn System, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the processors are idle, as containers are removed after their processes have ended.
+/// Waits until the CPUs are idle, because container cleanup continues after the processes exit.
 fn wait_for_idle_cpu() {
     let start = Instant::now();
     while start.elapsed() < IDLE_TIMEOUT {
         let Ok(before) = busy_ticks() else { return };
         sleep(Duration::from_millis(500));
-        // A tick is 10 ms; a tenth of one processor is calm.
+        // A tick is 10 ms. Less than 10% of one CPU is considered idle.
         if busy_ticks().is_ok_and(|after| after.saturating_sub(before) < 5) {
             return;
         }
     }
 }
 
-/// The time for which all processors have worked so far.
+/// Returns the total busy time of all CPUs in clock ticks.
 fn busy_ticks() -> Result<u64> {
-    let text = std::fs::read_to_string("/proc/stat").context("read /proc/stat")?;
+    let text = std::fs::read_to_string("/proc/stat").context("failed to read /proc/stat")?;
     let numbers = text.lines().next().unwrap_or_default().split_whitespace().skip(1);
     let numbers: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
     let idle: u64 = numbers.iter().skip(3).take(2).sum();

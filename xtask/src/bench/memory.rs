@@ -1,20 +1,20 @@
-//! The memory of processes as their proportional share (PSS): pages that several processes share are divided among them.
+//! Process memory as proportional set size (PSS), which divides shared pages among the processes that map them.
 
 use std::fs;
 use std::path::PathBuf;
 
-/// Memory of a node, in KiB.
+/// Memory usage of a node in KiB.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct MemoryUsage {
-    /// All daemons of the node together.
+    /// Total of all daemons.
     pub daemons: u64,
-    /// All supervisors of tasks together, and their number.
+    /// Total of all task supervisors, and the number of tasks.
     pub supervisors: u64,
     pub tasks: u64,
 }
 
 impl MemoryUsage {
-    /// The memory of these processes. Those that have ended count as 0.
+    /// Measures the given processes. Exited processes contribute 0.
     pub fn measure(daemons: &[u32], supervisors: &[u32]) -> Self {
         let sum = |pids: &[u32]| pids.iter().filter_map(|pid| pss(*pid)).sum();
         Self {
@@ -29,21 +29,21 @@ impl MemoryUsage {
 #[derive(Debug)]
 pub struct Process {
     pub pid: u32,
-    /// Its command line.
+    /// Command-line arguments, including the executable.
     pub args: Vec<String>,
-    /// Its mount namespace.
+    /// Mount namespace.
     pub mount_ns: Option<PathBuf>,
 }
 
 impl Process {
-    /// The name of its program.
+    /// Returns the file name of the executable.
     pub fn exe_name(&self) -> &str {
         let path = self.args.first().map(String::as_str).unwrap_or_default();
         path.rsplit('/').next().unwrap_or_default()
     }
 }
 
-/// All processes of the machine.
+/// Returns all processes on the machine.
 pub fn processes() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

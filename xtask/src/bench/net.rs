@@ -1,5 +1,4 @@
-//! `cargo xtask bench net`: the data plane and the resolver alone, by example programs of their
-//! packages. As root.
+//! `cargo xtask bench net`: benchmarks the data plane and the DNS server with examples from their packages. Requires root.
 
 use anyhow::{Result, bail};
 
@@ -7,7 +6,7 @@ use super::example;
 use super::report::Report;
 use crate::{process, setup};
 
-/// What is measured, and the package and program that do it.
+/// Benchmarks as (name, package, example).
 const BENCHMARKS: [(&str, &str, &str); 4] = [
     ("balance", "swarm-overlay-net", "balance"),
     ("changes", "swarm-overlay-net", "changes"),
@@ -15,16 +14,15 @@ const BENCHMARKS: [(&str, &str, &str); 4] = [
     ("dns", "swarm-dns", "throughput"),
 ];
 
-/// The client that asks the resolver, and whom it asks beside that. As packages and as programs.
+/// DNS load generator and reference server. Package and binary names are identical.
 const DNS_TOOLS: [&str; 2] = ["dnsperf", "nsd"];
 
-/// Measures all, or only what is chosen: `balance`, what virtual addresses cost; `changes`, what a
-/// change costs where there are many services; `streams`, what plain and encrypted networks carry;
-/// `dns`, how many answers a resolver gives.
+/// Runs the named benchmarks, or all of them: `balance` (virtual IP overhead), `changes` (cost of a change with many
+/// services), `streams` (plain and encrypted throughput) and `dns` (query rate).
 pub fn run(names: &[String]) -> Result<()> {
     if let Some(unknown) = names.iter().find(|c| BENCHMARKS.iter().all(|(name, ..)| name != c)) {
         let available = BENCHMARKS.map(|(name, ..)| name).join(", ");
-        bail!("bench net measures {available}, not {unknown}");
+        bail!("unknown benchmark {unknown}: expected one of {available}");
     }
     let mut report = Report::default();
     for (name, package, example_name) in BENCHMARKS {

@@ -1,4 +1,4 @@
-//! Docker in swarm mode as a cluster to measure, brought up by a script of its own.
+//! Docker in swarm mode as a system under test, started by an external script.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,15 +9,15 @@ use super::memory::{self, MemoryUsage, Process};
 use super::system::System;
 use crate::{process, setup};
 
-/// The script keeps each daemon's files in a folder of this name, which is on its command line.
+/// Name of the directory in which the script stores daemon data. It appears in each daemon's command line.
 const LAB_DIR: &str = "docker-swarm-lab";
 
-/// The script turns this off for the whole machine; it is put back afterwards.
+/// The script disables this sysctl globally. The previous value is restored afterward.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// Docker daemons in namespaces, as the script makes them.
+/// Docker daemons in namespaces, created by the script.
 pub struct Docker {
     script: PathBuf,
     nodes: usize,
@@ -25,18 +25,18 @@ pub struct Docker {
 }
 
 impl Docker {
-    /// `Err` inside says why there can be none here. Installs Debian's docker.io where it is missing.
+    /// Prepares the peer, installing Debian's `docker.io` if necessary. The inner `Err` is the reason why Docker is unavailable.
     pub fn find(script: &Path) -> Result<std::result::Result<Self, String>> {
         if !script.is_file() {
-            return Ok(Err(format!("there is no script {}", script.display())));
+            return Ok(Err(format!("script {} not found", script.display())));
         }
         if !process::is_installed("dockerd") {
-            println!("bench: this machine lacks docker.io, the peer");
+            println!("bench: installing docker.io for the comparison");
             if let Err(error) = setup::install(&["docker.io"]) {
-                return Ok(Err(format!("docker.io cannot be installed: {error:#}")));
+                return Ok(Err(format!("failed to install docker.io: {error:#}")));
             }
         }
-        let script = script.canonicalize().context("find the script")?;
+        let script = script.canonicalize().context("failed to resolve script path")?;
         let bridge_filter = std::fs::read_to_string(BRIDGE_FILTER).ok();
         Ok(Ok(Self { script, nodes: 0, bridge_filter }))
     }
@@ -48,14 +48,14 @@ impl Docker {
     }
 }
 
-/// The daemons' cgroups, which the script leaves, in every hierarchy.
+/// Removes the daemon cgroups that the script leaves behind in each hierarchy.
 fn remove_cgroups(node: usize) {
     let hierarchies = std::fs::read_dir(CGROUPS).into_iter().flatten().flatten();
     let roots = hierarchies.map(|entry| entry.path()).chain([PathBuf::from(CGROUPS)]);
     roots.for_each(|root| remove_empty(&root.join(format!("dsl{node}"))));
 }
 
-/// Removes folders from the innermost outwards; a cgroup in use stays.
+/// Removes empty directories recursively. Cgroups in use are not removed.
 fn remove_empty(dir: &Path) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -65,13 +65,13 @@ fn remove_empty(dir: &Path) {
     let _ = std::fs::remove_dir(dir);
 }
 
-/// The daemon of node 1.
+/// Returns the daemon process of node 1.
 fn first_daemon(all: &[Process]) -> Result<&Process> {
     let node_dir = format!("{LAB_DIR}/n1/");
     let is_first = |process: &&Process| {
         process.exe_name() == "dockerd" && process.args.iter().any(|arg| arg.contains(&node_dir))
     };
-    all.iter().find(is_first).context("dockerd does not run on node 1")
+    all.iter().find(is_first).context("dockerd is not running on node 1")
 }
 
 impl System for Docker {
@@ -118,11 +118,11 @@ impl System for Docker {
             let path = arg.strip_prefix("unix://")?;
             path.contains(&node_dir).then(|| PathBuf::from(path))
         });
-        socket.context("dockerd does not listen on node 1")
+        socket.context("dockerd is not listening on node 1")
     }
 
     fn create_flags(&self) -> &'static [&'static str] {
-        // There is no registry to ask.
+        // No registry is available.
         &["--no-resolve-image"]
     }
 

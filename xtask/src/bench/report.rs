@@ -1,40 +1,40 @@
-//! Prints measured values at once as JSON lines, and at the end as a table.
+//! Benchmark output: a JSON line per metric as it is measured, and a final table.
 
 use serde_json::json;
 
-/// A measured value of a system.
+/// One metric of one system.
 #[derive(Debug, Clone)]
 pub struct Metric {
-    /// The name in the table, which is the same for all systems.
+    /// Row label, shared by all systems.
     measure: String,
     system: &'static str,
     unit: String,
-    /// The single measurements in their order.
+    /// Samples in measurement order.
     values: Vec<f64>,
 }
 
 const KIB_PER_MB: f64 = 1000.0 * 1000.0 / 1024.0;
 
 impl Metric {
-    /// Reads a value that another program has measured: name, unit and measurements, which are separated by tabs and the
-    /// measurements by commas. `None` for other lines.
+    /// Parses a line of benchmark output: tab-separated name, unit and comma-separated samples. Returns `None` for any
+    /// other line.
     pub fn parse(text: &str) -> Option<Self> {
         let [measure, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
         let values = values.split(',').map(|value| value.parse().ok()).collect::<Option<_>>()?;
         Some(Self::new(measure, unit, values))
     }
 
-    /// A value of this project.
+    /// Creates a metric for this project.
     pub fn new(measure: &str, unit: &str, values: Vec<f64>) -> Self {
         Self { measure: measure.into(), system: "swarm", unit: unit.into(), values }
     }
 
-    /// A value of any system.
+    /// Creates a metric for the given system.
     pub fn for_system(system: &'static str, measure: &str, unit: &str, values: Vec<f64>) -> Self {
         Self { system, ..Self::new(measure, unit, values) }
     }
 
-    /// Seconds from `service create` to all running.
+    /// Creates the metric for the seconds from `service create` until all tasks are running.
     pub fn speed(system: &'static str, nodes: usize, tasks: usize, values: Vec<f64>) -> Self {
         let on = if nodes == 1 { "one node".into() } else { format!("{nodes} nodes") };
         Self {
@@ -45,19 +45,19 @@ impl Metric {
         }
     }
 
-    /// KiB of a node's daemons, with so many tasks on it.
+    /// Creates the metric for daemon memory, from KiB, on a node with `tasks` tasks.
     pub fn daemons(system: &'static str, tasks: usize, kib: u64) -> Self {
         let measure = format!("memory of the daemon with {tasks} tasks");
         Self { measure, system, unit: "MB".into(), values: vec![kib as f64 / KIB_PER_MB] }
     }
 
-    /// KiB of the supervisor of a task.
+    /// Creates the metric for supervisor memory per task, from KiB.
     pub fn supervisor(system: &'static str, kib: f64) -> Self {
         let measure = "memory of the shim per task".into();
         Self { measure, system, unit: "MB".into(), values: vec![kib / KIB_PER_MB] }
     }
 
-    /// The median of the measurements.
+    /// Returns the median of the samples.
     fn median(&self) -> f64 {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);
@@ -77,20 +77,21 @@ impl Metric {
     }
 }
 
-/// All figures of a run.
+/// All metrics of a run.
 #[derive(Debug, Default)]
 pub struct Report {
     metrics: Vec<Metric>,
 }
 
 impl Report {
-    /// Prints the figure and keeps it for the table.
+    /// Prints a metric and stores it for the table.
     pub fn add(&mut self, metric: Metric) {
         println!("{}", metric.json());
         self.metrics.push(metric);
     }
 
-    /// One row per measure, one column per system, and how many times the second is the first.
+    /// Formats a table with one row per metric and one column per system. With two systems, adds the ratio of the second
+    /// to the first.
     pub fn table(&self) -> String {
         let mut systems: Vec<&str> = Vec::new();
         let mut measures: Vec<&str> = Vec::new();

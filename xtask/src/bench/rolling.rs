@@ -1,5 +1,5 @@
-//! `cargo xtask bench rolling`: what the clients of an nginx service notice of rolling updates, of a
-//! drained node and of a lost one, by an example program of the end-to-end tests. As root.
+//! `cargo xtask bench rolling`: measures the client impact of rolling updates, a node drain and a node failure on an
+//! nginx service. Runs an example from the end-to-end test package. Requires root.
 
 use std::process::Command;
 
@@ -9,12 +9,13 @@ use super::example;
 use super::report::Report;
 use crate::{process, setup, workspace};
 
-/// Updates in all, half of them in either order.
+/// Default number of updates, split evenly between the two update orders.
 const UPDATES: usize = 100;
 
-/// Measures in a lab of its own.
+/// Runs the benchmark in a new lab.
 pub fn run(updates: Option<&String>) -> Result<()> {
-    let updates = updates.map_or(Ok(UPDATES), |n| n.parse()).context("bench rolling UPDATES")?;
+    let updates =
+        updates.map_or(Ok(UPDATES), |n| n.parse()).context("invalid number of updates")?;
     setup::run()?;
     workspace::build_release()?;
     let target = workspace::metadata()?.target;

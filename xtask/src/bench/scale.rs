@@ -1,6 +1,6 @@
-//! `cargo xtask bench scale [SERVICES]`: whether a service starts as fast as the first ones did when
-//! there are hundreds on its network. Three nodes, two tasks each, one service after the other, and all that several times:
-//! of fifty starts, the 99th of a hundred is the slowest, and says nothing.
+//! `cargo xtask bench scale [SERVICES]`: checks whether start time degrades with hundreds of services on one network.
+//! Services with two tasks each are created sequentially on three nodes. The run is repeated, because the 99th
+//! percentile of only 50 samples would be the maximum.
 
 use anyhow::{Context, Result};
 
@@ -9,24 +9,26 @@ use super::report::{Metric, Report};
 use super::system::{Swarmd, System};
 use crate::process;
 
-/// How many of the first and of the last services are compared.
+/// Number of services compared at the start and at the end of a run.
 const SAMPLE_SIZE: usize = 50;
 const SERVICES: usize = 300;
 const RUNS: usize = 4;
 const TASKS: usize = 2;
 const NODES: usize = 3;
-/// The subnet of the network, which has addresses for all tasks.
+/// Command that creates a network with enough addresses for all tasks.
 const NETWORK: [&str; 7] =
     ["network", "create", "-d", "overlay", "--subnet", "10.64.0.0/16", "scale"];
 
-/// Measures with the given number of services, by default [`SERVICES`].
+/// Runs the benchmark with the given number of services (default: [`SERVICES`]).
 pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
     let services = match args {
         [] => SERVICES,
-        [number] => number.parse().with_context(|| format!("{number} is no number of services"))?,
+        [number] => {
+            number.parse().with_context(|| format!("invalid number of services: {number}"))?
+        }
         _ => anyhow::bail!("usage: cargo xtask bench scale [SERVICES]"),
     };
-    anyhow::ensure!(services >= 2, "{services} services: want 2 or more");
+    anyhow::ensure!(services >= 2, "invalid number of services {services}: expected at least 2");
     let sample = SAMPLE_SIZE.min(services / 2);
     let (mut first, mut last) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {
@@ -46,7 +48,7 @@ pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
     Ok(())
 }
 
-/// The seconds that each service takes to start, in a cluster that has none at first.
+/// Creates a new cluster and returns the start time of each service in seconds.
 fn start(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
     system.up(NODES)?;
     process::capture(&mut system.client(&NETWORK)?)?;
@@ -58,7 +60,7 @@ fn start(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
     (0..services).map(create).collect()
 }
 
-/// The given percentile of the values.
+/// Returns the nearest-rank percentile of the values.
 fn percentile(percent: usize, values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

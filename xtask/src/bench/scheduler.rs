@@ -1,12 +1,12 @@
-//! `cargo xtask bench scheduler`: placements by the scheduler alone, and what a few more tasks cost among a million, by
-//! example programs of the two packages.
+//! `cargo xtask bench scheduler`: measures scheduler throughput, and the cost of a small scale-up in a cluster with a
+//! million tasks. Runs examples from the scheduler and manager packages.
 
 use anyhow::Result;
 
 use super::example;
 use super::report::Report;
 
-/// Measures; `tasks`: how many the cluster has, a million if none are named.
+/// Runs the benchmark. `tasks` optionally overrides the cluster's task count.
 pub fn run(tasks: &[String]) -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-scheduler", "placements", &mut report, |_| {})?;

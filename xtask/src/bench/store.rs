@@ -1,5 +1,5 @@
-//! `cargo xtask bench store`: the managers' store alone, by an example program of `raft-store`: durable
-//! writes on one and three managers, writes after a leader's death, reopening, tables.
+//! `cargo xtask bench store`: benchmarks the manager store with an example from `raft-store`: durable writes with one
+//! and three managers, leader failover, reopening and table operations.
 
 use anyhow::Result;
 
@@ -7,9 +7,9 @@ use super::example;
 use super::report::Report;
 use crate::workspace;
 
-/// Measures all, or only what is chosen (`writes`, `tables`, `reopen`, `failover`).
+/// Runs the named benchmarks (`writes`, `tables`, `reopen`, `failover`), or all of them.
 pub fn run(names: &[String]) -> Result<()> {
-    // On the disk of the repository: its syncs are measured in the same run.
+    // Use the repository's disk. Its sync latency is measured in the same run.
     let target = workspace::metadata()?.target;
     let dir = target.join(format!("bench-store-{}", std::process::id()));
     let mut report = Report::default();

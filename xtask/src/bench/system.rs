@@ -1,4 +1,4 @@
-//! The interface of clusters that can be measured, and its implementation for this project.
+//! The interface for systems under test, and its implementation for this project.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,31 +9,31 @@ use super::memory::{self, MemoryUsage};
 use crate::lab::Lab;
 use crate::{process, workspace};
 
-/// The image that all measured tasks run, present on every node before the clock starts.
+/// Image of all measured tasks. It is loaded on every node before timing starts.
 pub const IMAGE: &str = "busybox:latest";
 const LAB: &str = "bench";
 
-/// A cluster that can be measured. It is removed when dropped.
+/// A cluster under test. Removed on drop.
 pub trait System {
-    /// The name in reports.
+    /// Returns the name used in reports.
     fn name(&self) -> &'static str;
-    /// Makes a cluster with this many managers, which all have the image.
+    /// Creates a cluster of `nodes` managers with the image loaded.
     fn up(&mut self, nodes: usize) -> Result<()>;
-    /// Removes the cluster, if there is one.
+    /// Removes the cluster if it exists.
     fn down(&mut self);
-    /// The client for the first node. All systems have the same commands.
+    /// Returns a CLI command for the first node. All systems accept the same commands.
     fn client(&self, args: &[&str]) -> Result<Command>;
-    /// The process of the first node's daemon.
+    /// Returns the PID of the first node's daemon.
     fn daemon(&self) -> Result<u32>;
-    /// Where the first node answers Docker's clients.
+    /// Returns the path of the first node's Docker API socket.
     fn docker_socket(&self) -> Result<PathBuf>;
-    /// Flags that `service create` needs besides.
+    /// Returns additional flags for `service create`.
     fn create_flags(&self) -> &'static [&'static str];
-    /// The memory of the daemons and supervisors on the first node.
+    /// Measures the memory of the daemons and supervisors on the first node.
     fn measure_memory(&self) -> Result<MemoryUsage>;
 }
 
-/// This project, in a lab.
+/// A lab cluster of this project.
 pub struct Swarmd {
     lab: Lab,
     /// An archive of [`IMAGE`].
@@ -42,7 +42,7 @@ pub struct Swarmd {
 }
 
 impl Swarmd {
-    /// With the release binaries; makes the image.
+    /// Builds the image and prepares a lab that uses the release binaries.
     pub fn new(target: &Path) -> Result<Self> {
         let image = target.join("demo/busybox.tar");
         let mut script = Command::new("deploy/demo/busybox.sh");
@@ -60,7 +60,7 @@ impl System for Swarmd {
         self.down();
         self.up = true;
         process::run(&mut self.lab.lab(&["up", "--managers", &nodes.to_string()]))?;
-        let image = self.image.to_str().context("the target folder's path is not UTF-8")?;
+        let image = self.image.to_str().context("target directory path is not valid UTF-8")?;
         for host in self.lab.hosts()? {
             let load = ["image", "load", "--quiet", "-i", image];
             process::capture(&mut self.lab.on(&host.name, &load)?)?;
@@ -69,7 +69,7 @@ impl System for Swarmd {
     }
 
     fn down(&mut self) {
-        // Also what an earlier run, that was killed, has left.
+        // Also cleans up after an interrupted run.
         let _ = process::succeeds(&mut self.lab.lab(&["down"]));
         self.up = false;
     }
@@ -80,8 +80,8 @@ impl System for Swarmd {
 
     fn daemon(&self) -> Result<u32> {
         let hosts = self.lab.hosts()?;
-        let first = hosts.iter().find(|host| host.name == "m1").context("there is no m1")?;
-        first.pid.context("swarmd does not run on m1")
+        let first = hosts.iter().find(|host| host.name == "m1").context("node m1 not found")?;
+        first.pid.context("swarmd is not running on m1")
     }
 
     fn docker_socket(&self) -> Result<PathBuf> {

@@ -1,5 +1,5 @@
-//! `cargo xtask bench transfer [MIB]`: so many MiB each way through an encrypted network, over a wire that loses and
-//! reorders, compared byte for byte: the end-to-end test of that, in full size.
+//! `cargo xtask bench transfer [MIB]`: runs the end-to-end transfer test at full size. It sends data in both directions
+//! through an encrypted network over a link that drops and reorders packets, and verifies every byte.
 
 use anyhow::{Context, Result, bail};
 
@@ -11,11 +11,11 @@ const MIB: u32 = 1024;
 const TEST: &str =
     "encryption::what_is_sent_arrives_byte_for_byte_over_a_wire_that_loses_and_reorders";
 
-/// Runs the test, by default with one GiB.
+/// Runs the test (default: 1 GiB).
 pub fn run(args: &[String]) -> Result<()> {
     let mib: u32 = match args {
         [] => MIB,
-        [number] => number.parse().with_context(|| format!("{number} is no number of MiB"))?,
+        [number] => number.parse().with_context(|| format!("invalid size in MiB: {number}"))?,
         _ => bail!("usage: cargo xtask bench transfer [MIB]"),
     };
     setup::run()?;

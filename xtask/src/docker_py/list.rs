@@ -1,18 +1,18 @@
-//! The tests that must pass, in areas: `[AREA]`, then a test in each line, as pytest names it.
+//! List of required tests. Each `[AREA]` header is followed by one pytest node ID per line.
 
 use anyhow::{Result, bail};
 
 const LIST: &str = include_str!("../../../tests/docker-py/must-pass.txt");
 
-/// An area with its tests.
+/// A named group of tests.
 #[derive(Debug, PartialEq)]
 pub struct Area {
     pub name: String,
-    /// `FILE.py::CLASS::TEST`
+    /// Test IDs in the form `FILE.py::CLASS::TEST`.
     pub tests: Vec<String>,
 }
 
-/// The areas with these names, or all if no name is given.
+/// Returns the named areas, or all areas if `names` is empty.
 pub fn read(names: &[String]) -> Result<Vec<Area>> {
     select(parse(LIST), names)
 }
@@ -33,7 +33,7 @@ fn parse(text: &str) -> Vec<Area> {
 fn select(mut areas: Vec<Area>, names: &[String]) -> Result<Vec<Area>> {
     if let Some(unknown) = names.iter().find(|name| !areas.iter().any(|a| a.name == **name)) {
         let available: Vec<&str> = areas.iter().map(|area| area.name.as_str()).collect();
-        bail!("there is no area {unknown}: want {}", available.join(", "));
+        bail!("unknown area {unknown}: expected one of {}", available.join(", "));
     }
     areas.retain(|area| names.is_empty() || names.contains(&area.name));
     Ok(areas)
@@ -52,7 +52,7 @@ mod tests {
         assert_eq!(selected, [nodes]);
         assert_eq!(select(parse(text), &[]).unwrap().len(), 2);
         let error = select(parse(text), &["x".into()]).unwrap_err().to_string();
-        assert_eq!(error, "there is no area x: want swarm, nodes");
+        assert_eq!(error, "unknown area x: expected one of swarm, nodes");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The tests, and the Python packages that they run on. Both come from the registry of Python packages, once.
+//! The test suite and its Python dependencies, downloaded once from PyPI.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,9 +10,10 @@ use anyhow::{Context, Result};
 use crate::process;
 use crate::setup::python;
 
-/// The last release of the library that contains its integration tests.
+/// Last release of the library that includes its integration tests.
 const TESTS: &str = "docker==7.0.0";
-/// The client library under test, as the one of that release does not work with the present `requests`.
+/// Test dependencies. The client library is newer than the tests, because the matching release is incompatible with the
+/// current `requests`.
 const PACKAGES: [&str; 7] = [
     "docker==7.2.0",
     "paramiko==5.1.0",
@@ -22,18 +23,18 @@ const PACKAGES: [&str; 7] = [
     "urllib3==2.8.1",
     "websocket-client==1.9.2",
 ];
-/// The version of the API that the tests are written for.
+/// API version that the tests target.
 const API_VERSION: &str = "1.45";
-/// How long a test may take. The slowest one takes some seconds.
+/// Timeout per test. The slowest test takes a few seconds.
 const TIMEOUT_SECONDS: &str = "60";
 
-/// A folder with the tests and the packages.
+/// Directory with the tests and their virtual environment.
 pub struct Suite {
     dir: PathBuf,
 }
 
 impl Suite {
-    /// Fetches everything that is missing in `folder`.
+    /// Downloads the suite into `dir` unless it is already complete.
     pub fn prepare(dir: &Path) -> Result<Self> {
         let suite = Self { dir: dir.to_owned() };
         let ready = dir.join("ready");
@@ -41,9 +42,9 @@ impl Suite {
             return Ok(suite);
         }
         if dir.exists() {
-            fs::remove_dir_all(dir).context("remove what an interrupted run has left")?;
+            fs::remove_dir_all(dir).context("failed to clean up after an interrupted run")?;
         }
-        fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
         python::create_venv(&suite.environment(), &PACKAGES)?;
         let fetch =
             ["download", "--quiet", "--no-deps", "--no-binary", ":all:", "--dest", ".", TESTS];
@@ -52,7 +53,7 @@ impl Suite {
         unpack.args(["-xzf", "docker-7.0.0.tar.gz", "--strip-components=1"]);
         unpack.args(["docker-7.0.0/tests", "docker-7.0.0/pytest.ini"]);
         process::run(unpack.current_dir(dir))?;
-        fs::write(&ready, "").with_context(|| format!("write {}", ready.display()))?;
+        fs::write(&ready, "").with_context(|| format!("failed to write {}", ready.display()))?;
         Ok(suite)
     }
 
@@ -60,40 +61,42 @@ impl Suite {
         self.dir.join("environment")
     }
 
-    /// Runs these tests with the daemon on `socket`. Returns those that did not pass, with the reasons.
+    /// Runs the tests against the daemon on `socket`. Returns the tests that did not pass, with the reasons.
     pub fn failures(&self, area: &str, tests: &[String], socket: &Path) -> Result<Vec<String>> {
         let home = self.dir.join("home");
-        // What an interrupted run has left there would be found by the next.
+        // Leftovers from an interrupted run would affect the tests.
         if home.exists() {
-            fs::remove_dir_all(&home).context("empty the tests' home")?;
+            fs::remove_dir_all(&home).context("failed to remove the test home directory")?;
         }
-        // Without this file, the library keeps what it makes in the present folder.
-        fs::create_dir_all(home.join(".docker")).context("make a home for the tests")?;
-        fs::write(home.join(".docker/config.json"), "{}").context("write the tests' settings")?;
+        // Without this config file, the library writes its data to the current directory.
+        fs::create_dir_all(home.join(".docker"))
+            .context("failed to create the test home directory")?;
+        fs::write(home.join(".docker/config.json"), "{}")
+            .context("failed to write the Docker config file")?;
         let mut pytest = Command::new(self.environment().join("bin/pytest"));
         pytest.args(["-q", "-rA", "--tb=short", "--timeout", TIMEOUT_SECONDS]);
         pytest.args(tests.iter().map(|test| format!("tests/integration/{test}")));
         pytest.env("DOCKER_HOST", format!("unix://{}", socket.display()));
         pytest.env("DOCKER_TEST_API_VERSION", API_VERSION).env("HOME", home);
-        // Reasons are cut at the width of the terminal.
+        // pytest truncates failure reasons to the terminal width.
         pytest.env("COLUMNS", "400");
-        // It fails if one test does.
-        let output = pytest.current_dir(&self.dir).output().context("run pytest")?;
+        // Ignore the exit status, which is nonzero if any test fails.
+        let output = pytest.current_dir(&self.dir).output().context("failed to run pytest")?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         let log = self.dir.join(format!("{area}.log"));
-        fs::write(&log, &*stdout).with_context(|| format!("write {}", log.display()))?;
+        fs::write(&log, &*stdout).with_context(|| format!("failed to write {}", log.display()))?;
         Ok(parse_failures(tests, &stdout))
     }
 }
 
-/// The tests that pytest's summary does not say of that they passed. One that passed and could not clean up has failed, too.
+/// Returns the tests that pytest's summary does not report as passed. A teardown error is also a failure.
 fn parse_failures(tests: &[String], stdout: &str) -> Vec<String> {
     let (mut passed, mut failed) = (BTreeSet::new(), BTreeMap::new());
     for line in stdout.lines() {
         let Some((outcome, rest)) = line.split_once(" tests/integration/") else { continue };
         let (test, reason) = rest.split_once(" - ").unwrap_or((rest, ""));
         match outcome {
-            // XPASS: it passed, though its authors allow it to fail.
+            // XPASS: the test passed although it is marked as an expected failure.
             "PASSED" | "XPASS" => drop(passed.insert(test)),
             "FAILED" | "ERROR" => drop(failed.insert(test, reason)),
             _ => {}
@@ -102,7 +105,7 @@ fn parse_failures(tests: &[String], stdout: &str) -> Vec<String> {
     let describe = |test: &String| match failed.get(test.as_str()) {
         Some(reason) => Some(format!("{test}: {reason}")),
         None if passed.contains(test.as_str()) => None,
-        None => Some(format!("{test}: it was not run")),
+        None => Some(format!("{test}: not run")),
     };
     tests.iter().filter_map(describe).collect()
 }
@@ -127,7 +130,7 @@ SKIPPED [1] tests/integration/a.py:3: no";
             [
                 "a.py::A::test_b: docker.errors.APIError: 500",
                 "a.py::A::test_c: assert 1 == 2",
-                "a.py::A::test_d: it was not run",
+                "a.py::A::test_d: not run",
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! The Debian package: the same files below `/usr`, with scripts that start and restart the daemon as Debian does it.
+//! The Debian package: the installation tree under `/usr`, plus maintainer scripts that start and restart the daemon.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use super::tree::{INSTALLER, Tree, UNIT};
 use crate::{process, workspace};
 
-/// The scripts that dpkg runs on the host.
+/// Maintainer scripts run by dpkg.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Builds the package from a tree, which is not changed.
+/// Builds the package from a copy of `tree`.
 pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
     let root = output.join("debian");
     if root.exists() {
@@ -23,7 +23,7 @@ pub fn build(tree: &Tree, output: &Path, version: &str) -> Result<PathBuf> {
     let usr = root.join("usr");
     process::capture(Command::new("cp").arg("--archive").args([&tree.root, &usr]))?;
     fs::remove_file(usr.join(INSTALLER))?;
-    // Programs of packages are in /usr/bin, those that a person installs in /usr/local/bin.
+    // Packaged binaries are in `/usr/bin`; manual installations use `/usr/local/bin`.
     let unit = fs::read_to_string(usr.join(UNIT))?.replace("/usr/local/bin/", "/usr/bin/");
     fs::write(usr.join(UNIT), unit)?;
 
@@ -54,14 +54,14 @@ Maintainer: The swarm authors <swarm@localhost>
 Section: admin
 Priority: optional
 Depends: libc6 (>= {glibc}), libgcc-s1, libseccomp2
-Description: clusters of containers: hosts, services and stacks
- swarmd runs on every host of the cluster, swarmctl drives it. It knows the commands and compose
- files of Docker Swarm, and needs no other container engine.
+Description: Docker Swarm-compatible container orchestrator
+ swarmd runs on every cluster host, and swarmctl is its CLI. It supports the commands and Compose
+ files of Docker Swarm, and requires no separate container engine.
 "
     )
 }
 
-/// The version of the C library that the programs need.
+/// Returns the minimum glibc version that the binaries require.
 fn required_glibc(bin_dir: &Path) -> Result<String> {
     let mut newest = Vec::new();
     for binary in workspace::metadata()?.binaries {
@@ -69,11 +69,11 @@ fn required_glibc(bin_dir: &Path) -> Result<String> {
             process::capture(Command::new("objdump").arg("-T").arg(bin_dir.join(binary)))?;
         newest.extend(glibc_versions(&symbols));
     }
-    let newest = newest.into_iter().max().context("the programs ask for no C library")?;
+    let newest = newest.into_iter().max().context("binaries reference no glibc symbols")?;
     Ok(newest.iter().map(u32::to_string).collect::<Vec<_>>().join("."))
 }
 
-/// Versions named as in `(GLIBC_2.34)`.
+/// Extracts versions from symbol annotations such as `(GLIBC_2.34)`.
 fn glibc_versions(symbols: &str) -> impl Iterator<Item = Vec<u32>> {
     let named = symbols.split("GLIBC_").skip(1);
     named.filter_map(|rest| {

@@ -1,4 +1,4 @@
-//! Fetches a page by HTTP, without another program.
+//! Minimal HTTP client.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-/// How long a healthy stack may take to answer on a busy machine.
+/// Maximum time for a healthy stack to respond on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(15);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The largest answer that is read, which is larger than any page of the demo.
+/// Maximum response size in bytes. All demo pages are smaller.
 const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 
-/// Returns the body of `GET /`, with repeated attempts until the time is over.
+/// Returns the body of `GET /`, retrying until the timeout expires.
 pub fn fetch(address: &str, port: u16) -> Result<String> {
-    let peer: SocketAddr = format!("{address}:{port}").parse().context("read the address")?;
+    let peer: SocketAddr = format!("{address}:{port}").parse().context("invalid address")?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt(peer) {
@@ -32,17 +32,19 @@ fn attempt(peer: SocketAddr) -> Result<String> {
     stream.write_all(format!("GET / HTTP/1.0\r\nHost: {peer}\r\n\r\n").as_bytes())?;
     let mut response = Vec::new();
     match stream.take(MAX_RESPONSE_SIZE).read_to_end(&mut response) {
-        Err(error) if error.kind() == ErrorKind::WouldBlock => bail!("no answer in time"),
-        other => other.context("read the answer")?,
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            bail!("timed out waiting for a response")
+        }
+        other => other.context("failed to read response")?,
     };
     parse_body(&String::from_utf8_lossy(&response))
 }
 
 fn parse_body(response: &str) -> Result<String> {
-    let (head, body) = response.split_once("\r\n\r\n").context("the answer is not HTTP")?;
+    let (head, body) = response.split_once("\r\n\r\n").context("invalid HTTP response")?;
     let status = head.lines().next().unwrap_or_default();
     if status.split_whitespace().nth(1) != Some("200") {
-        bail!("the answer is {status}");
+        bail!("unexpected status: {status}");
     }
     Ok(body.to_owned())
 }
@@ -55,7 +57,7 @@ mod tests {
     fn rejects_unsuccessful_and_invalid_responses() {
         assert_eq!(parse_body("HTTP/1.1 200 OK\r\nA: b\r\n\r\nhello\n").unwrap(), "hello\n");
         let error = parse_body("HTTP/1.1 502 Bad Gateway\r\n\r\n").unwrap_err();
-        assert_eq!(error.to_string(), "the answer is HTTP/1.1 502 Bad Gateway");
+        assert_eq!(error.to_string(), "unexpected status: HTTP/1.1 502 Bad Gateway");
         assert!(parse_body("garbage").is_err());
     }
 }

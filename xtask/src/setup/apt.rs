@@ -1,4 +1,4 @@
-//! Debian's package manager, which is run without questions to the user.
+//! Non-interactive wrapper for apt.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::process;
 
-/// Installs packages. The lists are updated first if they lack one of these.
+/// Installs packages, first updating the package lists if any package is not listed.
 pub fn install(packages: &[&str]) -> Result<()> {
     if !packages.iter().all(|package| is_listed(package)) {
         update()?;
@@ -17,17 +17,17 @@ pub fn install(packages: &[&str]) -> Result<()> {
     if process::run(apt().args(args).args(packages)).is_ok() {
         return Ok(());
     }
-    // Lists that are there may be too old to name files that still exist.
+    // Stale package lists may refer to files that no longer exist.
     update()?;
     process::run(apt().args(args).args(packages))
 }
 
 /// Updates the package lists.
 pub fn update() -> Result<()> {
-    process::run(apt().args(["update", "-q"])).context("update the package lists")
+    process::run(apt().args(["update", "-q"])).context("failed to update package lists")
 }
 
-/// Unpacks the first of these packages that there is into `folder`. Nothing is installed, and nothing of it is started.
+/// Extracts the first available package into `dir`, without installing or starting it.
 pub fn unpack(packages: &[&str], dir: &Path) -> Result<()> {
     if download(packages, dir).is_err() {
         update()?;
@@ -36,24 +36,26 @@ pub fn unpack(packages: &[&str], dir: &Path) -> Result<()> {
     extract(dir)
 }
 
-/// Does the same with packages of a later release of Debian. The lists of this machine stay as they are.
+/// Extracts packages from a newer Debian release into `dir`. The system's package lists are not modified.
 pub fn unpack_from_release(release: &str, packages: &[&str], dir: &Path) -> Result<()> {
     let format = "$(CODENAME) $(REPO_URI)";
     let archives =
         apt().args(["indextargets", "--format", format, "Identifier: Packages"]).output();
-    let archives = archives.context("ask apt-get for the archives of this machine")?.stdout;
+    let archives = archives.context("failed to query apt repositories")?.stdout;
     let archives = String::from_utf8_lossy(&archives).into_owned();
-    // Updates of a release are named after it.
+    // Skip update suites such as `bookworm-updates`.
     let mut archives = archives.lines().filter_map(|line| line.split_once(' '));
     let archive = archives.find(|(name, _)| !name.contains('-')).map(|(_, uri)| uri);
-    let archive = archive.context("apt-get names no archive")?;
-    // apt-get works in the folder, and takes whole paths only.
-    let apt_dir = dir.canonicalize().with_context(|| format!("find {}", dir.display()))?;
+    let archive = archive.context("no apt repository is configured")?;
+    // apt-get runs in `dir`, so it needs absolute paths.
+    let apt_dir =
+        dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
     let apt_dir = apt_dir.join("apt");
     let lists = apt_dir.join("lists/partial");
-    fs::create_dir_all(&lists).with_context(|| format!("make {}", lists.display()))?;
+    fs::create_dir_all(&lists).with_context(|| format!("failed to create {}", lists.display()))?;
     let sources = apt_dir.join("sources.list");
-    fs::write(&sources, format!("deb {archive} {release} main\n")).context("name a release")?;
+    fs::write(&sources, format!("deb {archive} {release} main\n"))
+        .context("failed to write sources.list")?;
     let options = [
         format!("Dir::Etc::SourceList={}", sources.display()),
         "Dir::Etc::SourceParts=/dev/null".to_owned(),
@@ -67,19 +69,20 @@ pub fn unpack_from_release(release: &str, packages: &[&str], dir: &Path) -> Resu
         command.current_dir(dir);
         command
     };
-    process::run(release_apt().arg("update")).context("get the lists of a later release")?;
+    process::run(release_apt().arg("update"))
+        .context("failed to fetch package lists of the newer release")?;
     process::run(release_apt().arg("download").args(packages))?;
     extract(dir)
 }
 
-/// Unpacks all packages in a folder.
+/// Extracts all packages in a directory.
 fn extract(dir: &Path) -> Result<()> {
-    let files = dir.read_dir().with_context(|| format!("read {}", dir.display()))?;
+    let files = dir.read_dir().with_context(|| format!("failed to read {}", dir.display()))?;
     let files = files.flatten().map(|file| file.path());
     let packages = files.filter(|path| path.extension().is_some_and(|ext| ext == "deb"));
     let packages: Vec<_> = packages.collect();
     if packages.is_empty() {
-        bail!("apt-get has left no package");
+        bail!("apt-get downloaded no packages");
     }
     packages.iter().try_for_each(|package| {
         process::run(Command::new("dpkg").arg("--extract").arg(package).arg(dir))
@@ -88,11 +91,12 @@ fn extract(dir: &Path) -> Result<()> {
 
 fn download(packages: &[&str], dir: &Path) -> Result<()> {
     let package = packages.iter().find(|package| is_listed(package));
-    let package = package.with_context(|| format!("no package {}", packages.join(" or ")))?;
+    let package =
+        package.with_context(|| format!("package not found: {}", packages.join(" or ")))?;
     process::run(apt().args(["download", "-q", package]).current_dir(dir))
 }
 
-/// Whether the lists name a version that could be installed.
+/// Returns whether the package lists contain an installation candidate.
 fn is_listed(package: &str) -> bool {
     let text = process::capture(Command::new("apt-cache").args(["policy", package]));
     text.is_ok_and(|text| text.contains("Candidate:") && !text.contains("Candidate: (none)"))

@@ -1,5 +1,5 @@
-//! Debian's packages start their services when they are installed, which could disturb the tests. So a policy forbids this
-//! during the installation, and the services are disabled at boot.
+//! Prevents Debian packages from starting services, which could interfere with tests. A policy blocks service starts
+//! during installation, and the services are then disabled at boot.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,12 +10,12 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// The program that Debian's maintainer scripts ask before they start a service. Exit code 101 forbids it.
+/// Script that Debian maintainer scripts consult before starting a service. Exit code 101 denies the start.
 const POLICY: &str = "/usr/sbin/policy-rc.d";
-/// A mark in the policy's file. By this, a later run recognises a policy that was left by a killed one.
+/// Marker line that identifies a policy left behind by a killed run.
 const MARKER: &str = "# cargo xtask setup: starts nothing while it installs packages.";
 
-/// The policy. It is removed when this is dropped.
+/// Guard that removes the policy on drop.
 pub struct PolicyGuard {
     owned: bool,
 }
@@ -28,20 +28,22 @@ impl Drop for PolicyGuard {
     }
 }
 
-/// Installs the policy, unless the machine has another one.
+/// Installs the policy, unless the system already has a different one.
 pub fn block_service_starts() -> Result<PolicyGuard> {
     let path = Path::new(POLICY);
     if path.exists() && !fs::read_to_string(path).is_ok_and(|text| text.contains(MARKER)) {
         return Ok(PolicyGuard { owned: false });
     }
-    fs::write(path, script(std::process::id())).with_context(|| format!("write {POLICY}"))?;
+    fs::write(path, script(std::process::id()))
+        .with_context(|| format!("failed to write {POLICY}"))?;
     let guard = PolicyGuard { owned: true };
     let executable = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(path, executable).with_context(|| format!("make {POLICY} executable"))?;
+    fs::set_permissions(path, executable)
+        .with_context(|| format!("failed to make {POLICY} executable"))?;
     Ok(guard)
 }
 
-/// The script of the policy. It forbids nothing after the process that wrote it has ended.
+/// Returns the policy script. It has no effect after process `pid` exits.
 fn script(pid: u32) -> String {
     format!("#!/bin/sh\n{MARKER}\n[ -d /proc/{pid} ] && exit 101\nexit 0\n")
 }
@@ -56,7 +58,7 @@ pub fn disable_services(packages: &[&str]) {
         let unit_dirs = ["/lib/systemd/system", "/usr/lib/systemd/system"];
         if unit_dirs.iter().any(|dir| Path::new(dir).join(&unit).exists()) {
             let disabled = process::succeeds(Command::new("systemctl").args(["disable", &unit]));
-            let outcome = if disabled { "does not start at boot" } else { "may start at boot" };
+            let outcome = if disabled { "is disabled at boot" } else { "may start at boot" };
             println!("setup: {unit} {outcome}");
         }
     }

@@ -1,4 +1,4 @@
-//! Environments of Python packages, from the registry that this machine's pip is configured for.
+//! Python virtual environments, installed from pip's configured index.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::process;
 
-/// Makes an environment in `folder` with these packages, as in `requests==2.34.2`. Python is installed if it is missing.
+/// Creates a virtual environment in `dir` with packages such as `requests==2.34.2`. Installs Python if necessary.
 pub fn create_venv(dir: &Path, packages: &[&str]) -> Result<()> {
     if !process::succeeds(Command::new("python3").args(["-c", "import ensurepip, venv"])) {
         super::install(&["python3-venv"])?;
@@ -16,7 +16,7 @@ pub fn create_venv(dir: &Path, packages: &[&str]) -> Result<()> {
     process::run(pip(dir).args(["install", "--quiet"]).args(packages))
 }
 
-/// The package manager of an environment.
+/// Returns the `pip` command of a virtual environment.
 pub fn pip(environment: &Path) -> Command {
     Command::new(environment.join("bin/pip"))
 }

@@ -1,4 +1,4 @@
-//! The house rules, one module each. Pure: a rule gets what was read and gives what is wrong.
+//! Tidy rules, one per module. Each rule is a pure function from parsed input to violations.
 
 mod comments;
 mod cycles;
@@ -24,7 +24,7 @@ use super::tree::Tree;
 use super::violation::Violation;
 use crate::workspace::Package;
 
-/// A rule about one Rust file.
+/// A rule that checks a single Rust file.
 type SourceRule = fn(&Source) -> Vec<Violation>;
 
 const SOURCE_RULES: &[SourceRule] = &[
@@ -41,7 +41,7 @@ const SOURCE_RULES: &[SourceRule] = &[
     unsafety::check,
 ];
 
-/// Everything that is wrong, in no particular order.
+/// Returns all violations, in unspecified order.
 pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for rule in SOURCE_RULES {
@@ -59,7 +59,7 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     violations
 }
 
-/// The manifest of a package, for what concerns it as a whole.
+/// Returns the path of a package's manifest, where package-level violations are reported.
 fn manifest(package: &Package) -> String {
     match package.dir.as_str() {
         "" => "Cargo.toml".into(),
@@ -69,27 +69,27 @@ fn manifest(package: &Package) -> String {
 
 #[cfg(test)]
 mod fixture {
-    //! Small things to judge.
+    //! Test fixtures for the rules.
 
     use super::*;
     use crate::workspace::Dependency;
 
-    /// A source file of some crate.
+    /// Parses `text` as a source file of an arbitrary crate.
     pub fn source(text: &str) -> Source {
         source_at("crates/api/src/a.rs", text)
     }
 
-    /// A source file at this path.
+    /// Parses `text` as a source file at `path`.
     pub fn source_at(path: &str, text: &str) -> Source {
         Source::parse(path, text).unwrap()
     }
 
-    /// Lines of violations.
+    /// Returns the line numbers of the violations.
     pub fn lines(violations: &[Violation]) -> Vec<usize> {
         violations.iter().map(|violation| violation.line).collect()
     }
 
-    /// A package with these dependencies; `+name` is one for tests.
+    /// Returns a package with these dependencies. A `+` prefix marks a dev-dependency.
     pub fn package(name: &str, dependencies: &[&str]) -> Package {
         let dependencies = dependencies.iter().map(|spec| Dependency {
             name: spec.trim_start_matches('+').to_owned(),

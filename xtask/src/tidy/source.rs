@@ -1,4 +1,4 @@
-//! One Rust file, taken apart once for all rules: what it declares, which lines are tests, its words. Pure.
+//! A Rust file, parsed once for all rules: its declarations, test regions and tokens.
 
 mod references;
 mod tokens;
@@ -9,7 +9,7 @@ use anyhow::Result;
 pub use references::Reference;
 pub use tokens::Token;
 
-/// Lines from the first to the last, both included, counted from 1.
+/// Inclusive range of 1-based line numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LineRange {
     pub first: usize,
@@ -21,7 +21,7 @@ impl LineRange {
         (self.first..=self.last).contains(&line)
     }
 
-    /// How many there are.
+    /// Returns the number of lines.
     pub fn count(self) -> usize {
         self.last + 1 - self.first
     }
@@ -39,38 +39,38 @@ pub struct Function {
 pub struct Module {
     pub name: String,
     pub line: usize,
-    /// Its code is in a file of its own.
+    /// Whether the module is defined in a separate file.
     pub is_external: bool,
-    /// Names of the modules in this file around it.
+    /// Names of the enclosing inline modules.
     pub parents: Vec<String>,
 }
 
 /// `#[allow(…)]` or `#[expect(…)]`.
 #[derive(Debug)]
 pub struct LintAttribute {
-    /// The lints, as written.
+    /// Lint names as written in the attribute.
     pub lints: String,
     pub has_reason: bool,
-    /// What it is attached to.
+    /// Lines of the annotated item.
     pub lines: LineRange,
 }
 
-/// Text of an `#[error("…")]`.
+/// Message of an `#[error("…")]` attribute.
 #[derive(Debug)]
 pub struct ErrorText {
     pub text: String,
     pub line: usize,
 }
 
-/// A call of some `sleep`.
+/// A call to a function named `sleep`.
 #[derive(Debug)]
 pub struct Sleep {
     pub line: usize,
-    /// Between two looks at a condition.
+    /// Whether the call is inside a loop, which indicates polling.
     pub in_loop: bool,
 }
 
-/// What there is in a file.
+/// Syntax elements of a file that the rules inspect.
 #[derive(Debug, Default)]
 pub struct Outline {
     pub has_module_doc: bool,
@@ -84,9 +84,9 @@ pub struct Outline {
     /// Lines of `#[ignore]`.
     pub ignored: Vec<usize>,
     pub sleeps: Vec<Sleep>,
-    /// Items that exist only for tests.
+    /// Test-only items.
     pub tests: Vec<LineRange>,
-    /// Tests whose clock is not the machine's.
+    /// Tests that run with a paused clock.
     pub paused: Vec<LineRange>,
 }
 
@@ -96,16 +96,16 @@ pub struct Source {
     pub path: String,
     pub text: String,
     pub outline: Outline,
-    /// Every word and sign outside of comments.
+    /// All tokens, excluding comments.
     pub tokens: Vec<Token>,
-    /// What it uses of its own crate.
+    /// Paths that refer to the file's own crate.
     pub references: Vec<Reference>,
-    /// The whole file is compiled for tests only.
+    /// Whether the whole file is compiled only for tests.
     pub is_test: bool,
 }
 
 impl Source {
-    /// Takes a file apart; fails where rustc would too.
+    /// Parses a file. Fails on invalid syntax.
     pub fn parse(path: &str, text: &str) -> Result<Self> {
         let file = syn::parse_file(text)?;
         let tokens = tokens::flatten(text.parse().map_err(|error| anyhow::anyhow!("{error}"))?);
@@ -119,22 +119,22 @@ impl Source {
         })
     }
 
-    /// Whether what stands in this line exists only for tests.
+    /// Returns whether the line is test-only code.
     pub fn in_test(&self, line: usize) -> bool {
         self.is_test || self.is_marked_test(line)
     }
 
-    /// Whether this line is marked as one for tests, wherever its file lies.
+    /// Returns whether the line is in an item with a test attribute, regardless of the file's path.
     pub fn is_marked_test(&self, line: usize) -> bool {
         self.outline.tests.iter().any(|lines| lines.contains(line))
     }
 
-    /// Whether time passes there by itself, as soon as nothing else happens.
+    /// Returns whether the line is in a test with a paused clock.
     pub fn is_paused(&self, line: usize) -> bool {
         self.outline.paused.iter().any(|lines| lines.contains(line))
     }
 
-    /// Whether a lint is lifted there with a reason.
+    /// Returns whether `lint` is suppressed with a reason on this line.
     pub fn suppresses(&self, lint: &str, line: usize) -> bool {
         let mut lints = self.outline.lints.iter();
         lints.any(|attribute| {
@@ -142,7 +142,7 @@ impl Source {
         })
     }
 
-    /// Paths, without `.rs`, of the modules elsewhere that only tests have.
+    /// Returns the paths, without `.rs`, of test-only modules defined in separate files.
     pub fn test_modules(&self) -> Vec<String> {
         let base = self.module_dir();
         let declared =
@@ -154,7 +154,7 @@ impl Source {
         declared.map(path_of).collect()
     }
 
-    /// The folder in which this file's modules are looked for.
+    /// Returns the directory that contains this file's submodules.
     fn module_dir(&self) -> String {
         let whole = self.path.strip_suffix(".rs").unwrap_or(&self.path);
         let (dir, stem) = whole.rsplit_once('/').unwrap_or(("", whole));
@@ -164,19 +164,19 @@ impl Source {
         }
     }
 
-    /// Lines, numbered from 1.
+    /// Returns the lines with their 1-based numbers.
     pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(index, line)| (index + 1, line))
     }
 
-    /// Where these words follow one another: the line of the first.
+    /// Returns the starting line of each occurrence of a token sequence.
     pub fn find_tokens(&self, sequence: &[&str]) -> Vec<usize> {
         let is_match = |window: &&[Token]| window.iter().zip(sequence).all(|(w, s)| w.text == *s);
         self.tokens.windows(sequence.len()).filter(is_match).map(|window| window[0].line).collect()
     }
 }
 
-/// By its place alone.
+/// Returns whether the path alone marks a file as test code.
 fn is_test_path(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }

@@ -1,4 +1,4 @@
-//! The files of the repository, as git knows them, and its Rust sources taken apart.
+//! The repository's files as listed by Git, with Rust sources parsed.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::process;
 /// A text file.
 #[derive(Debug)]
 pub struct TextFile {
-    /// The path relative to the root.
+    /// Path relative to the repository root.
     pub path: String,
     pub text: String,
 }
@@ -19,14 +19,14 @@ pub struct TextFile {
 /// All files that the rules check.
 #[derive(Debug, Default)]
 pub struct Tree {
-    /// All text files, Rust or not.
+    /// All text files, including Rust files.
     pub files: Vec<TextFile>,
-    /// The Rust files among them.
+    /// Parsed Rust files.
     pub sources: Vec<Source>,
 }
 
 impl Tree {
-    /// Reads every file that is committed or could be; binary files are left out.
+    /// Reads all tracked and untracked files that are not ignored. Skips binary files.
     pub fn read(root: &Path) -> Result<Self> {
         let mut git = Command::new("git");
         git.current_dir(root).args(["ls-files", "-z", "--cached", "--others"]);
@@ -34,7 +34,7 @@ impl Tree {
         let mut files = Vec::new();
         for path in list.split_terminator('\0') {
             let Ok(bytes) = std::fs::read(root.join(path)) else {
-                // Deleted in the work tree, but not yet in the index.
+                // Deleted from the working tree, but still in the index.
                 continue;
             };
             if let Ok(text) = String::from_utf8(bytes) {
@@ -44,24 +44,25 @@ impl Tree {
         Self::from_files(files)
     }
 
-    /// A tree of files in memory.
+    /// Creates a tree from in-memory files.
     pub fn from_files(files: Vec<TextFile>) -> Result<Self> {
         let rust = files.iter().filter(|file| file.path.ends_with(".rs"));
         let parse = |file: &TextFile| {
-            Source::parse(&file.path, &file.text).with_context(|| format!("parse {}", file.path))
+            Source::parse(&file.path, &file.text)
+                .with_context(|| format!("failed to parse {}", file.path))
         };
         let mut sources = rust.map(parse).collect::<Result<Vec<_>>>()?;
         mark_test_modules(&mut sources);
         Ok(Self { files, sources })
     }
 
-    /// The file at this path.
+    /// Returns the file at `path`.
     pub fn file(&self, path: &str) -> Option<&TextFile> {
         self.files.iter().find(|file| file.path == path)
     }
 }
 
-/// Finds the files of modules that are declared under `#[cfg(test)]`.
+/// Marks the files of modules declared under `#[cfg(test)]` as test code.
 fn mark_test_modules(sources: &mut [Source]) {
     let modules: Vec<String> = sources.iter().flat_map(Source::test_modules).collect();
     for source in sources {

@@ -1,21 +1,21 @@
-//! A place that breaks a rule.
+//! Rule violations.
 
 use std::fmt;
 
-/// A place that breaks a rule. The order is by place.
+/// A rule violation. Ordered by location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
-    /// The path of the file, relative to the root.
+    /// File path relative to the repository root.
     pub path: String,
-    /// The line, counted from 1, or 0 for the whole file.
+    /// 1-based line number, or 0 for the whole file.
     pub line: usize,
-    /// The rule's short name.
+    /// Short name of the rule.
     pub rule: &'static str,
     pub message: String,
 }
 
 impl Violation {
-    /// The crate or folder of the file.
+    /// Returns the crate or top-level directory that contains the file.
     pub fn area(&self) -> String {
         let depth = if self.path.starts_with("crates/") { 2 } else { 1 };
         self.path.split('/').take(depth).collect::<Vec<_>>().join("/")

@@ -32,11 +32,13 @@ fn unpack_current(directory: &Path) -> Result<PathBuf> {
     }
     let partial = directory.join("partial");
     if partial.exists() {
-        fs::remove_dir_all(&partial).context("remove an interrupted kernel download")?;
+        fs::remove_dir_all(&partial).context("failed to remove an interrupted kernel download")?;
     }
-    fs::create_dir_all(&partial).with_context(|| format!("create {}", partial.display()))?;
+    fs::create_dir_all(&partial)
+        .with_context(|| format!("failed to create {}", partial.display()))?;
     apt::unpack(&[package], &partial)?;
-    fs::rename(&partial, &unpacked).with_context(|| format!("create {}", unpacked.display()))?;
+    fs::rename(&partial, &unpacked)
+        .with_context(|| format!("failed to create {}", unpacked.display()))?;
     Ok(unpacked)
 }
 

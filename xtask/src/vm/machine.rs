@@ -34,11 +34,11 @@ fn boot(directory: &Path, suites: &[&str]) -> Result<Child> {
     command.args(["-nic", "none", "-display", "none", "-monitor", "none", "-serial", "stdio"]);
     command.arg("-no-reboot").arg("-kernel").arg(directory.join("vmlinuz"));
     command.arg("-initrd").arg(directory.join("initramfs"));
-    // The kernel passes parameters that it does not know to init as environment variables.
+    // The kernel passes unrecognized parameters to init as environment variables.
     command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
     println!("$ {}", process::display(&command));
     command.stdin(Stdio::null()).stdout(Stdio::piped());
-    command.spawn().context("start the emulator")
+    command.spawn().context("failed to start the emulator")
 }
 
 /// Prints the console output until the VM exits or times out.
@@ -60,7 +60,7 @@ fn collect_results(mut machine: Child) -> Result<Results> {
     }
     // The VM has either exited already or timed out.
     let _ = machine.kill();
-    machine.wait().context("wait for the emulator")?;
+    machine.wait().context("failed to wait for the emulator")?;
     let _ = reader.join();
     Ok(results)
 }

@@ -1,5 +1,5 @@
-//! The call that tells the managers of all guests. It names the list that it replaces, so that one that is overtaken by a later
-//! one changes nothing.
+//! The `SyncAttachments` call. Each request carries the version of the list that it replaces, so a delayed request
+//! cannot overwrite a newer list.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use tonic::Status;
 
 use crate::session_state::Connection;
 
-/// A manager that takes longer is asked again.
+/// Timeout for a single call, after which it is retried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first attempt may name an old list, and a call that was given up may come in between.
+/// Maximum number of attempts. The first may use a stale version, and an abandoned call may be applied between two attempts.
 const MAX_ATTEMPTS: usize = 4;
 
-/// What the managers know.
+/// Last known state of the managers' attachment list.
 #[derive(Debug, Default)]
 pub(super) struct SyncState {
-    /// Number of their list.
+    /// Version of the list.
     version: u64,
 }
 
-/// Replaces the managers' list by this one.
+/// Replaces the managers' attachment list for this node.
 pub(super) async fn sync_attachments(
     connection: &Connection,
     sync_state: &mut SyncState,
@@ -35,12 +35,13 @@ pub(super) async fn sync_attachments(
             attachments: attachments.clone(),
         };
         let response = timeout(CALL_TIMEOUT, client.sync_attachments(request)).await;
-        let timed_out = |_| Status::deadline_exceeded(format!("no answer within {CALL_TIMEOUT:?}"));
+        let timed_out =
+            |_| Status::deadline_exceeded(format!("no response within {CALL_TIMEOUT:?}"));
         let response = response.map_err(timed_out)??.into_inner();
         sync_state.version = response.version;
         if !response.outdated {
             return Ok(response);
         }
     }
-    Err(Status::aborted("the managers' list of guests changes all the time"))
+    Err(Status::aborted("too many concurrent updates to the attachment list"))
 }

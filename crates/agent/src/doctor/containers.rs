@@ -1,5 +1,5 @@
-//! Tests name resolution and addresses from within containers. One container of each network tests all names, virtual addresses
-//! and tasks of the network; the others only test whether their own service's name is resolved.
+//! Checks name resolution and reachability from inside containers. One container per network checks every name, virtual
+//! IP and task in the network. The remaining containers only resolve their own service name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -15,19 +15,19 @@ use super::Findings;
 use crate::assignment::Assignments;
 use crate::networks::Networks;
 
-/// The resolver on the same machine, and the kernels of containers, answer within this time.
+/// Timeout for a response from the local resolver or from a container's network stack.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Containers that are tested at the same time. Each takes a thread.
+/// Maximum number of containers checked concurrently. Each check uses a thread.
 const MAX_CONCURRENCY: usize = 16;
 
-/// What one container should find.
+/// Names and addresses to check from one container.
 #[derive(Debug, Default)]
 struct Checks {
     names: Vec<(String, BTreeSet<Ipv4Addr>)>,
     addresses: Vec<Ipv4Addr>,
 }
 
-/// What a container did not find.
+/// Checks that failed in one container.
 #[derive(Debug, Default)]
 struct Failures {
     names: Vec<(String, String)>,
@@ -56,16 +56,17 @@ pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
     while let Some((task, failures)) = results.next().await {
         match failures {
             Ok(failures) => add_findings(set, &task, failures, &mut findings),
-            // The container has ended since it was listed.
+            // The container exited after it was listed.
             Err(error) => {
-                tracing::debug!(task = %task.id, %error, "could not test from within a container")
+                tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
             }
         }
     }
     findings
 }
 
-/// Everything in a network for its first container, and the name of its own service for each other one.
+/// Returns the checks for a task. The first container in a network checks all endpoints; later containers check only
+/// their own service name.
 fn checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Checks {
     let mut checks = Checks::default();
     let networks = task.networks.iter().filter_map(|n| set.networks.get(&n.network_id));
@@ -82,7 +83,7 @@ fn checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Che
     checks
 }
 
-/// The service's name in the network, and the addresses that it should resolve to.
+/// Returns the service's DNS name in the network and its expected addresses.
 fn expected_record(
     network: &NetworkAssignment,
     endpoint: &EndpointAssignment,
@@ -95,11 +96,11 @@ fn expected_record(
     // The probing container may be in another stack.
     let exported = |name: &String| name.eq_ignore_ascii_case(&endpoint.service_name);
     let is_visible = !endpoint.dns_scoped || endpoint.exported_names.iter().any(exported);
-    // Another service may have the name of one that was removed.
+    // The name of a removed service may already belong to another service.
     (!expected.is_empty() && !endpoint.pending_delete && is_visible).then_some((name, expected))
 }
 
-/// The addresses that must answer: those of the tasks, and the virtual address if there is one.
+/// Returns the addresses that must be reachable: the task addresses and the virtual IP, if any.
 fn expected_addresses(endpoint: &EndpointAssignment) -> Vec<Ipv4Addr> {
     let mut addresses: Vec<Ipv4Addr> =
         ready_backends(endpoint).filter_map(|b| b.address.parse().ok()).collect();
@@ -114,7 +115,7 @@ fn ready_backends(endpoint: &EndpointAssignment) -> impl Iterator<Item = &Backen
 }
 
 impl Checks {
-    /// Runs the test, on a thread in the container's network namespace.
+    /// Runs the checks. Must be called on a thread in the container's network namespace.
     fn run(self) -> Failures {
         let mut failures = Failures::default();
         for (name, expected) in self.names {
@@ -122,13 +123,13 @@ impl Checks {
                 Ok(actual) if actual == expected => {}
                 Ok(actual) => {
                     let reason = format!(
-                        "it is {}, and should be {}",
+                        "resolves to {}, expected {}",
                         format_addresses(&actual),
                         format_addresses(&expected)
                     );
                     failures.names.push((name, reason));
                 }
-                Err(error) => failures.names.push((name, format!("no answer: {error}"))),
+                Err(error) => failures.names.push((name, format!("no response: {error}"))),
             }
         }
         let reachable = ping_all(&self.addresses, TIMEOUT).unwrap_or_default();
@@ -140,7 +141,7 @@ impl Checks {
 
 fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     if addresses.is_empty() {
-        return "nothing".into();
+        return "no address".into();
     }
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -148,10 +149,11 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
 fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &mut Findings) {
     let from = format!("from task {}", task.full_name());
     for (name, reason) in failures.names {
-        let remedy = "if it lasts, restart swarmd on this node: containers go on meanwhile";
-        findings.add(format!("name {name}"), format!("{from}, {reason}"), remedy);
+        let remedy =
+            "if the problem persists, restart swarmd on this node; containers keep running";
+        findings.add(format!("DNS name {name}"), format!("{from}, {reason}"), remedy);
     }
-    // By network and node: if packets between two nodes are lost, all tasks on the other node are silent.
+    // Group by network and node, because packet loss between two nodes affects every task on the remote node.
     let mut unreachable: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
     for endpoint in set.endpoints.values() {
         let Some(network) = set.networks.get(&endpoint.network_id) else { continue };
@@ -163,9 +165,9 @@ fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &m
         }
         if has_failed(&endpoint.virtual_ip) {
             let (service, address) = (&endpoint.service_name, &endpoint.virtual_ip);
-            let subject = format!("virtual address {address} of service {service}");
-            let remedy = "see whether its tasks answer: swarmctl service ps";
-            findings.add(subject, format!("{from}, nobody answers it"), remedy);
+            let subject = format!("virtual IP {address} of service {service}");
+            let remedy = "check that the service's tasks are running: swarmctl service ps";
+            findings.add(subject, format!("{from}, the address is unreachable"), remedy);
         }
         for backend in ready_backends(endpoint).filter(|backend| has_failed(&backend.address)) {
             unreachable
@@ -178,7 +180,7 @@ fn add_findings(set: &Assignments, task: &Task, failures: Failures, findings: &m
         let hostname = set.peers.get(node_id).map_or("this node", |peer| &peer.hostname);
         let (count, first) = (tasks.len(), tasks[0]);
         let subject = format!("network {network}: {count} task(s) on {hostname}, such as {first}");
-        let remedy = "see that the nodes' data-path addresses reach each other over UDP";
-        findings.add(subject, format!("{from}, they do not answer"), remedy);
+        let remedy = "check that the nodes' data path addresses can reach each other over UDP";
+        findings.add(subject, format!("{from}, the tasks are unreachable"), remedy);
     }
 }

@@ -1,5 +1,4 @@
-//! Sends test packets to the other nodes through each network: every few minutes, and when somebody asks. The last findings are
-//! kept, and problems are logged.
+//! Probes the other nodes through each network, periodically and on request. Caches the latest results and logs problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +14,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignments;
 
-/// Time between two tests of all networks.
+/// Interval between probes of all networks.
 const INTERVAL: Duration = Duration::from_secs(300);
-/// Pause before the first test: nodes that start together have found each other by then.
+/// Delay before the first probe, so that nodes started together have time to connect.
 const INITIAL_DELAY: Duration = Duration::from_secs(20);
 
-/// Tests the paths of this node's networks. Clones share the findings.
+/// Monitors the data paths of this node's networks. Clones share the results.
 #[derive(Clone)]
 pub struct PathMonitor {
     net: NodeNet,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    /// The last findings by network.
+    /// Latest probe result by network ID.
     results: Arc<Mutex<BTreeMap<String, NetworkProbeResult>>>,
 }
 
@@ -34,7 +33,7 @@ impl PathMonitor {
         Self { net, assignments, results: Arc::default() }
     }
 
-    /// Tests all networks again and again until cancelled.
+    /// Probes all networks periodically until canceled.
     pub async fn run(self, cancel: CancellationToken) {
         let mut delay = INITIAL_DELAY;
         while cancel.run_until_cancelled(sleep(delay)).await.is_some() {
@@ -45,13 +44,13 @@ impl PathMonitor {
             self.results.lock().retain(|id, _| ids.contains(id));
             for id in ids {
                 if let Err(error) = self.probe(id).await {
-                    tracing::debug!(network = %id, %error, "could not test the paths of a network");
+                    tracing::debug!(network = %id, %error, "failed to probe network paths");
                 }
             }
         }
     }
 
-    /// The last findings, or new ones if `fresh` or if there are none yet.
+    /// Returns the cached probe result. Probes the network first if `refresh` is set or no result is cached.
     pub async fn get_or_probe(
         &self,
         network_id: &str,
@@ -64,12 +63,12 @@ impl PathMonitor {
         }
     }
 
-    /// UDP port on which this node receives packets of other nodes' containers.
+    /// Returns the UDP port on which this node receives container traffic from other nodes.
     pub fn port(&self, encrypted: bool) -> u16 {
         self.net.data_path_port(encrypted)
     }
 
-    /// Chains of this host's firewall that drop packets to that port.
+    /// Returns the host firewall chains that drop packets to the data path port.
     pub async fn blocking_chains(&self, encrypted: bool) -> Result<Vec<String>, NetError> {
         self.net.chains_blocking_nodes(encrypted).await
     }
@@ -86,7 +85,7 @@ impl PathMonitor {
             tracing::error!(
                 network = name,
                 ?report,
-                "a network takes packets from others than its nodes"
+                "network accepts packets from outside the cluster"
             );
         }
         let tunnels = status.filter(|_| encrypted);
@@ -99,7 +98,7 @@ impl PathMonitor {
             tracing::warn!(
                 network = name,
                 %node,
-                "no packet comes back from UDP {port} of {address}: swarmctl doctor says what to do"
+                "no reply from UDP port {port} of {address}; run 'swarmctl doctor' for details"
             );
         }
         Ok(result)
@@ -110,7 +109,7 @@ impl PathMonitor {
     }
 }
 
-/// Nodes that answer the managers but not this node, unless that was found before.
+/// Returns the ready peers that are unreachable now but were not in the previous probe.
 fn newly_unreachable<'a>(
     previous: Option<&NetworkProbeResult>,
     current: &NetworkProbeResult,
@@ -125,7 +124,7 @@ fn newly_unreachable<'a>(
     peers.filter_map(|id| Some(&**set.peers.get(&id)?)).filter(|peer| peer.ready).collect()
 }
 
-/// Converts the findings for the managers.
+/// Converts a probe report to its protobuf representation.
 fn to_message(
     report: ProbeReport,
     tunnels: Option<&TunnelStatus>,

@@ -1,5 +1,5 @@
-//! Tests the paths from this node to the others with packets that these send back: small ones, and the largest that a container
-//! may send. If nothing comes back, the state of the tunnel and the host's firewall tell more.
+//! Checks the paths to other nodes with echo packets, both small and of the maximum size that a container may send. If
+//! there is no reply, the tunnel state and the host firewall are inspected to find the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::doctor::path_monitor::PathMonitor;
 use crate::networks::host_network::firewall;
 use crate::networks::host_network::firewall::Traffic;
 
-/// Networks that are tested at the same time. Each takes about a second.
+/// Maximum number of networks probed concurrently. Each probe takes about a second.
 const MAX_CONCURRENCY: usize = 16;
-/// A tunnel whose last handshake is older is closed: one that is in use changes its keys more often.
+/// Handshake age above which a tunnel is considered down. An active tunnel rekeys more often.
 const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(180);
 
-/// A problem with the path to a node, and what to do.
+/// A problem on the path to a node, with its remedy.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Problem {
     path: String,
@@ -29,7 +29,7 @@ struct Problem {
     remedy: String,
 }
 
-/// Names of the networks that have each problem.
+/// Names of the affected networks, by problem.
 type Problems = BTreeMap<Problem, Vec<String>>;
 
 pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings {
@@ -48,7 +48,7 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
             Ok(probe) => {
-                probe.paths.iter().for_each(|_| findings.count("ways between nodes"));
+                probe.paths.iter().for_each(|_| findings.count("paths between nodes"));
                 add_problems(set, &network, &probe, monitor, &mut problems);
                 let is_ready = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
                 let mut paths = probe.paths.iter();
@@ -56,11 +56,11 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
                     unreachable.insert(network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted));
                 }
             }
-            // The network has not come up, which is a finding of its own.
+            // The network is not up, which is reported separately.
             Err(NetError::UnknownNetwork(_)) => {}
             Err(error) => {
                 let subject = format!("network {}", network.name);
-                findings.add(subject, error.to_string(), "see the log of swarmd on this node");
+                findings.add(subject, error.to_string(), "check the swarmd log on this node");
             }
         }
     }
@@ -74,19 +74,19 @@ pub(super) async fn check(monitor: &PathMonitor, set: &Assignments) -> Findings 
     findings
 }
 
-/// If nothing comes back, this host's own firewall may drop the packets.
+/// Checks whether the local firewall drops the packets from unreachable peers.
 async fn check_firewall(monitor: &PathMonitor, encrypted: bool, findings: &mut Findings) {
-    let (port, subject) = (monitor.port(encrypted), "firewall of this host");
+    let (port, subject) = (monitor.port(encrypted), "host firewall");
     match monitor.blocking_chains(encrypted).await {
         Ok(chains) => chains.iter().for_each(|chain| {
             let problem = format!(
-                "chain {chain} lets nothing in that it does not know, and no rule there names UDP \
-                 port {port}, by which other nodes' containers are heard"
+                "chain {chain} drops incoming packets by default and has no rule for UDP port \
+                 {port}, which carries container traffic from other nodes"
             );
             let command = firewall::allow_command(chain, Traffic::Nodes(port));
-            findings.add(subject, problem, format!("let them in: {command}"));
+            findings.add(subject, problem, format!("allow the traffic: {command}"));
         }),
-        Err(error) => tracing::debug!(%error, "could not read the host's firewall"),
+        Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
     }
 }
 
@@ -100,7 +100,7 @@ fn add_problems(
     let encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
     let port = monitor.port(encrypted);
     for path in &probe.paths {
-        // A node that the managers do not hear is a finding of its own.
+        // Nodes that are down are reported separately.
         let Some(peer) = set.peers.get(&path.node_id).filter(|peer| peer.ready) else { continue };
         let link = Link { peer, port, mtu: probe.mtu, encrypted };
         if let Some(problem) = diagnose_path(path, &link) {
@@ -109,10 +109,10 @@ fn add_problems(
     }
 }
 
-/// What a network needs of the path to a peer.
+/// A network's requirements for the path to a peer.
 struct Link<'a> {
     peer: &'a PeerAssignment,
-    /// UDP port on which nodes receive packets of the network.
+    /// UDP port on which nodes receive the network's traffic.
     port: u16,
     mtu: u32,
     encrypted: bool,
@@ -122,40 +122,42 @@ fn diagnose_path(path: &PeerPath, link: &Link<'_>) -> Option<Problem> {
     let Link { peer, port, mtu, encrypted } = *link;
     let (address, path_mtu) = (&peer.data_path_addr, path.path_mtu);
     let problem = |problem: String, remedy: String| {
-        Some(Problem { path: format!("way to {}", peer.hostname), problem, remedy })
+        Some(Problem { path: format!("path to {}", peer.hostname), problem, remedy })
     };
     if path.accepts_spoofed && encrypted {
         return problem(
-            "it takes packets that nobody has encrypted".to_owned(),
-            "end swarmd-wireguard there: it is started again".to_owned(),
+            "the node accepts unencrypted packets".to_owned(),
+            "stop swarmd-wireguard on that node; it restarts automatically".to_owned(),
         );
     }
     if path.accepts_spoofed {
         return problem(
-            "it takes packets from others than nodes".to_owned(),
-            "see that no program changes the nftables table 'ip swarmd' there".to_owned(),
+            "the node accepts packets from outside the cluster".to_owned(),
+            "check that no other process modifies the nftables table 'ip swarmd' on that node"
+                .to_owned(),
         );
     }
     if path.rtt.is_none() {
         let handshake = path.tunnel.as_ref().and_then(|tunnel| tunnel.since_handshake.as_ref());
         let tunnel = match handshake.map(to_std) {
             _ if !encrypted => "",
-            Some(age) if age < MAX_HANDSHAKE_AGE => ", though its tunnel is open",
-            _ => ", and its tunnel does not open",
+            Some(age) if age < MAX_HANDSHAKE_AGE => ", although the tunnel is up",
+            _ => ", and the tunnel is down",
         };
-        let mut remedy = format!("see that UDP {port} of {address} can be reached from this node");
+        let mut remedy =
+            format!("check that UDP port {port} of {address} is reachable from this node");
         if !encrypted {
-            remedy += ", by the link that the answers come in by";
+            remedy += ", through the interface that receives the replies";
         }
-        return problem(format!("no packet comes back{tunnel}"), remedy);
+        return problem(format!("no reply to probe packets{tunnel}"), remedy);
     }
     if path_mtu >= mtu {
         return None;
     }
     problem(
-        format!("packets of more than {path_mtu} bytes are lost, and {mtu} are sent"),
+        format!("packets larger than {path_mtu} bytes are dropped, but the network MTU is {mtu}"),
         format!(
-            "set the MTU of the nodes' links to what is between them, or make the network with \
+            "set the MTU of the nodes' interfaces to the path MTU, or create the network with \
              --opt mtu={path_mtu}"
         ),
     )
@@ -179,12 +181,15 @@ mod tests {
         let healthy = PeerPath { rtt, path_mtu: 1390, ..PeerPath::default() };
         assert_eq!(diagnose(healthy.clone(), true), None);
         let (problem, remedy) = diagnose(PeerPath { path_mtu: 1300, ..healthy }, true).unwrap();
-        assert_eq!(problem, "packets of more than 1300 bytes are lost, and 1390 are sent");
+        assert_eq!(
+            problem,
+            "packets larger than 1300 bytes are dropped, but the network MTU is 1390"
+        );
         assert!(remedy.ends_with("--opt mtu=1300"), "{remedy}");
         let (problem, remedy) = diagnose(PeerPath::default(), false).unwrap();
-        assert_eq!(problem, "no packet comes back");
-        let prefix = "see that UDP 4790 of 192.0.2.2 can be reached from this node";
-        assert_eq!(remedy, format!("{prefix}, by the link that the answers come in by"));
+        assert_eq!(problem, "no reply to probe packets");
+        let prefix = "check that UDP port 4790 of 192.0.2.2 is reachable from this node";
+        assert_eq!(remedy, format!("{prefix}, through the interface that receives the replies"));
     }
 
     #[test]
@@ -195,10 +200,10 @@ mod tests {
         };
         let path = |tunnel| PeerPath { tunnel, ..PeerPath::default() };
         assert!(
-            diagnose(path(Some(tunnel(5))), true).unwrap().0.ends_with("though its tunnel is open")
+            diagnose(path(Some(tunnel(5))), true).unwrap().0.ends_with("although the tunnel is up")
         );
         for down in [None, Some(tunnel(500))] {
-            assert!(diagnose(path(down), true).unwrap().0.ends_with("its tunnel does not open"));
+            assert!(diagnose(path(down), true).unwrap().0.ends_with("the tunnel is down"));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Tests published ports from this host: its own, and those of the next node in the list, so that each node is tested by one
-//! other. Only TCP is tested, because nothing answers a datagram for certain.
+//! Checks the published ports of this node and of the next node in ID order, so that every node is checked by one peer.
+//! Only TCP ports are checked, because a UDP service is not guaranteed to reply.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +13,12 @@ use tokio::time::timeout;
 use super::Findings;
 use crate::assignment::Assignments;
 
-/// Longest wait for a connection.
+/// Connection timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Connections that are tried at the same time.
+/// Maximum number of concurrent connection attempts.
 const MAX_CONCURRENCY: usize = 64;
 
-/// One published port of one node.
+/// A published port on a specific node.
 #[derive(Debug, PartialEq, Eq)]
 struct PublishedPort {
     addr: SocketAddr,
@@ -36,7 +36,7 @@ pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str
         let reason = match connected {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {CONNECT_TIMEOUT:?}"),
+            Err(_) => format!("no response within {CONNECT_TIMEOUT:?}"),
         };
         Some((port, reason))
     });
@@ -47,15 +47,15 @@ pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str
         };
         let subject = format!("published port {addr} of {node} (service {service})");
         let remedy = format!(
-            "see that its tasks listen on port {target} of all their addresses, and that no \
-             firewall is in the way"
+            "check that the tasks listen on port {target} on all addresses and that no firewall \
+             blocks the port"
         );
         findings.add(subject, reason, remedy);
     }
     findings
 }
 
-/// The ports that must be open: those of services with a task that takes requests.
+/// Returns the ports expected to be open, which belong to services with at least one ready task.
 fn open_ports(set: &Assignments, local_id: &str, local_address: &str) -> Vec<PublishedPort> {
     let peers: BTreeMap<&str, _> = set.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
     let after = peers.range(local_id..).chain(peers.range(..local_id));
@@ -79,7 +79,7 @@ fn open_ports(set: &Assignments, local_id: &str, local_address: &str) -> Vec<Pub
     open
 }
 
-/// The address of the port on this node; `None` if the port is not published here.
+/// Returns the port's address on this node, or `None` if the port is not published on this node.
 fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option<&'a str> {
     let loopback = port.host_ip.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     match port.host_ip.as_str() {
@@ -147,7 +147,7 @@ mod tests {
         );
         assert!(
             checked_addrs(&assignments(port.clone(), false), "c").is_empty(),
-            "nobody is there to answer"
+            "service without ready tasks should be skipped"
         );
         let local = PortConfig { local: true, ..port.clone() };
         assert_eq!(checked_addrs(&assignments(local, true), "aa"), ["192.0.2.2:80"]);

@@ -1,16 +1,16 @@
-//! Converts registry credentials for the engine. Credentials go to their own registry, and to no other.
+//! Converts registry credentials for the engine. Credentials are only sent to the registry that they were issued for.
 
 use swarm_api::RegistryAuth;
 use swarm_api::image::ImageRef;
 use swarm_engine::image;
 
-/// `None` if the credentials are for another registry than the image's.
+/// Returns the credentials for an image, or `None` if they belong to a different registry.
 pub fn for_image(reference: &str, auth: Option<&RegistryAuth>) -> Option<image::RegistryAuth> {
     let registry = ImageRef::parse(reference).ok()?.domain;
     auth.filter(|auth| auth.registry == registry).and_then(to_engine_auth)
 }
 
-/// `None` if `auth` is empty.
+/// Converts the credentials. Returns `None` if `auth` is empty.
 pub fn to_engine_auth(auth: &RegistryAuth) -> Option<image::RegistryAuth> {
     image::RegistryAuth::new(&auth.username, &auth.password, &auth.identity_token)
 }

@@ -1,6 +1,6 @@
-//! Gets images onto this node. An image that is named by its digest comes from another node of the cluster if one has it, else
-//! from its registry. One without a digest comes from the registry first, because only that knows which image the name means now.
-//! Nodes that send slowly are asked once more when the registry has failed.
+//! Fetches images for tasks. An image referenced by digest is copied from a peer if possible, and otherwise pulled from
+//! its registry. An image referenced by tag is pulled from the registry first, because only the registry can resolve the
+//! current tag. If the pull fails, the peers are tried with a lower minimum throughput.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -26,31 +26,34 @@ use min_throughput::MinThroughput;
 use progress::Progress;
 use transfer::{Transfer, TransferError};
 
-/// Timeout for a response of a worker, after which the next node is tried.
+/// Timeout for a worker's response, after which the next node is tried.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for a response of a manager, which may have to wait for an election or for the cluster registry.
+/// Timeout for a manager's response. The manager may have to wait for an election or for the cluster registry.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The image of a task.
+/// Image required by a task.
 struct ImageRequest<'a> {
     reference: &'a str,
     task_id: &'a str,
     restriction: Option<Restriction>,
 }
 
-/// Why an image could not be fetched. The text becomes the task's error.
+/// Error returned when an image cannot be fetched. The message becomes the task's error.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    #[error("{registry}; no node of the cluster that answered has it")]
+    #[error("{registry}; no reachable node has the image")]
     NotFound { registry: ImageError },
-    /// The registry asks for credentials, and the service has none, or old ones.
+    /// The registry requires credentials, and the service's credentials are missing or expired.
     #[error(
-        "{registry}; no node of the cluster that answered has it: run 'swarmctl login {host}', \
-         then give --with-registry-auth when the service or stack is made or updated"
+        "{registry}; no reachable node has the image: run 'swarmctl login {host}', then create \
+         or update the service or stack with --with-registry-auth"
     )]
     Unauthorized { registry: ImageError, host: String },
-    /// Workers get the images of the cluster registry through the managers.
-    #[error("cannot pull {0}: the cluster registry does not have it, or no manager reaches it")]
+    /// Workers fetch images from the cluster registry through the managers.
+    #[error(
+        "cannot pull {0}: the image is not in the cluster registry, or no manager can reach the \
+         registry"
+    )]
     NotRelayed(String),
     /// An operator selected the image. The cluster may hold a copy that the task is not allowed to use.
     #[error(
@@ -89,7 +92,7 @@ pub struct Fetcher {
     credentials: Credentials,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     session: watch::Receiver<SessionState>,
-    /// One for each reference that is being fetched: a hundred tasks with the same image share one fetch.
+    /// Lock per reference being fetched, so that tasks with the same image share a single fetch.
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
 }
 
@@ -103,8 +106,8 @@ impl Fetcher {
         Self { images, credentials, assignments, session, locks: Arc::default() }
     }
 
-    /// Fetches the task's image unless it is already here, and returns the reference to create the container from. `auth` is for
-    /// the image's registry. `progress` receives status messages.
+    /// Fetches the task's image if it is not present and returns the reference to create the container from. `auth`
+    /// applies to the image's registry. `progress` receives status messages.
     pub async fn ensure(
         &self,
         task: &Task,
@@ -159,7 +162,7 @@ impl Fetcher {
         fetched.ok_or_else(|| FetchError::new(registry, target))
     }
 
-    /// Returns the digest behind a name, if a node of the cluster has the image. Other nodes tell this only to managers.
+    /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request only to managers.
     pub async fn find_digest(&self, reference: &str) -> Option<String> {
         for (peer, _) in self.sources(reference) {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
@@ -218,7 +221,7 @@ impl Fetcher {
                 Ok(Some(image)) => {
                     tracing::info!(
                         image = %reference, from = %peer.hostname,
-                        "fetched an image from another node"
+                        "fetched image from peer"
                     );
                     return Some(image);
                 }
@@ -226,7 +229,7 @@ impl Fetcher {
                 Err(error) => {
                     tracing::warn!(
                         image = %reference, %peer.hostname, %error,
-                        "could not fetch an image from another node"
+                        "failed to fetch image from peer"
                     );
                 }
             }

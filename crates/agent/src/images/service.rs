@@ -1,5 +1,5 @@
-//! What root on this host does with images and Docker's API has no call for: which image a name means, whether a registry takes a
-//! login, and one name for images of several platforms.
+//! Image operations for local clients that the Docker API does not cover: resolving references, validating registry
+//! credentials and creating manifest lists.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::images::fetch::Fetcher;
 use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
-/// Returns the fetcher while the node is in a cluster.
+/// Callback that returns the fetcher while the node is a cluster member.
 pub type FetcherSource = Arc<dyn Fn() -> Option<Fetcher> + Send + Sync>;
 
-/// Serves [`Images`].
+/// Implementation of the [`Images`] gRPC service.
 pub struct ImageService {
     engine: Engine,
     fetcher: FetcherSource,
@@ -33,7 +33,7 @@ pub struct ImageService {
 }
 
 impl ImageService {
-    /// While there is a fetcher, names are also resolved by other nodes.
+    /// Creates the service. References are also resolved on other nodes while a fetcher is available.
     pub fn new(
         engine: Engine,
         fetcher: FetcherSource,
@@ -84,7 +84,7 @@ impl Images for ImageService {
         request: Request<CheckRegistryAuthRequest>,
     ) -> Result<Response<CheckRegistryAuthResponse>, Status> {
         let auth = request.into_inner().auth.unwrap_or_default();
-        let missing = || Status::invalid_argument("a user name and a password are needed");
+        let missing = || Status::invalid_argument("username and password are required");
         let credentials = credentials::to_engine_auth(&auth).ok_or_else(missing)?;
         self.engine.images().log_in(&auth.registry, &credentials).await.map_err(status)?;
         Ok(Response::new(CheckRegistryAuthResponse {}))
@@ -152,7 +152,7 @@ impl ImageService {
         Ok(restriction::from_access(access, client.stacks.first().map_or("", String::as_str)))
     }
 
-    /// Resolves a name on other nodes after this node and the registry have failed with `error`.
+    /// Resolves a reference on other nodes after the local lookup and the registry have failed with `error`.
     async fn resolve_in_cluster(
         &self,
         reference: &str,
@@ -185,7 +185,7 @@ impl ImageService {
 
 pub(crate) fn status(error: ImageError) -> Status {
     let mut message = error.to_string();
-    // The text travels in a header, whose length is limited.
+    // The message is sent in a header, which has a limited length.
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
     match error {
         ImageError::NotFound(_) | ImageError::NotInRegistry { .. } => Status::not_found(message),

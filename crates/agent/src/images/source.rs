@@ -23,20 +23,20 @@ use super::restriction;
 use super::service::status;
 use crate::session_state::SessionState;
 
-/// Bytes per message: large enough that framing is negligible, and far below gRPC's limit of 4 MiB.
+/// Bytes per message. Large enough that framing is negligible, and far below the 4 MiB gRPC limit.
 const CHUNK_SIZE: usize = 256 << 10;
 /// Timeout for the leader's authorization, including retries. Covers an election and the new session after it.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// This node as a source of images.
+/// Serves this node's images to peers.
 pub struct ImageSource {
     pub images: ImageStore,
     pub session: watch::Receiver<SessionState>,
 }
 
 impl ImageSource {
-    /// Returns the manifest digest of the image that node `caller` requests; `None` if this node cannot supply it.
+    /// Returns the manifest digest of the image requested by node `caller`, or `None` if this node cannot supply it.
     pub async fn find(
         &self,
         caller: &str,
@@ -49,12 +49,12 @@ impl ImageSource {
             }
             return self.local_digest(&reference, None).await;
         }
-        // A fetch may query every node. Those without the image need not contact the leader.
+        // A fetch may query every node, so avoid contacting the leader if the image is unavailable.
         let is_cached = self.local_digest(&reference, None).await?.is_some();
         if !is_cached && !self.images.can_relay(&reference, None) {
             return Ok(None);
         }
-        // The response is the same as for a missing image, so it does not reveal what this node holds.
+        // Respond as if the image were missing, to avoid revealing this node's cached images.
         let Some(grant) = self.authorize(caller, task_id, &reference).await? else {
             return Ok(None);
         };
@@ -109,7 +109,7 @@ impl ImageSource {
         }
     }
 
-    /// Returns the leader's grant; `None` if the task is not the caller's, or runs another image.
+    /// Returns the leader's grant, or `None` if the task is not assigned to the caller or uses a different image.
     async fn authorize(
         &self,
         caller: &str,

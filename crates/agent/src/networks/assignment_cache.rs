@@ -1,9 +1,9 @@
-//! The last assignments of networks, on disk: a daemon that starts while no manager answers goes on from them. Without them,
-//! containers would find no names, and nothing could be repaired. Holds no secrets.
+//! On-disk cache of the latest network assignments, used when the daemon starts while no manager is reachable. DNS
+//! resolution and network repair depend on it until a session is established. The cache contains no secrets.
 //!
-//! The file is a log of assignments messages: a complete one, then changes. It is written before the kernel is changed, so it is
-//! never older than the kernel. Changes are not synced: after a power cut, the kernel has nothing of them either. If the file is
-//! damaged, the managers' next message makes up for it.
+//! The file is a log of assignment messages: one complete message followed by incremental changes. It is written before
+//! the kernel is updated, so it is never older than the kernel state. Changes are not synced, because a power loss also
+//! discards the kernel state. The next message from the managers replaces a corrupt file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -18,24 +18,25 @@ use swarm_api::{Assignment, AssignmentChange, AssignmentsMessage};
 
 use crate::assignment::{Assignments, ById};
 
-/// The file is written anew when the changes in it are longer than its first message, but not before they have so many bytes.
+/// Minimum size in bytes of the appended changes before the file is rewritten. The changes must also be larger than the
+/// first message.
 const MIN_COMPACTION_SIZE: usize = 256 << 10;
 
-/// The file of the cache. Reads and writes block.
+/// Assignment cache file. Reads and writes are blocking.
 #[derive(Debug)]
 pub struct AssignmentCache {
     path: PathBuf,
     file: Option<CacheFile>,
 }
 
-/// The file as it was written last.
+/// State of the file after the last write.
 #[derive(Debug)]
 struct CacheFile {
     set: Assignments,
     file: File,
     /// Length of the first message, in bytes.
     base_len: usize,
-    /// Length of the changes after it, in bytes.
+    /// Total length of the appended changes, in bytes.
     appended_len: usize,
 }
 
@@ -44,14 +45,14 @@ impl AssignmentCache {
         Self { path: path.to_owned(), file: None }
     }
 
-    /// Reads networks, endpoints and peers; `None` if there is no file or nothing in it is readable.
+    /// Reads the cached networks, endpoints and peers. Returns `None` if the file is missing or has no valid message.
     pub fn read(&self) -> Option<Assignments> {
         let bytes = match fs::read(&self.path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "could not read the cached assignments");
+                tracing::warn!(%path, %error, "failed to read assignment cache");
                 return None;
             }
         };
@@ -61,16 +62,16 @@ impl AssignmentCache {
             let path = self.path.display();
             tracing::warn!(
                 %path,
-                "ignored damaged assignments in the cache: the managers send new ones"
+                "ignoring corrupt assignment cache; waiting for assignments from the managers"
             );
             return None;
         }
-        // A change that was not written to its end has not reached the kernel either: those before it count.
+        // Stop at a partially written change, which was never applied to the kernel.
         while next().is_some() {}
         Some(set)
     }
 
-    /// Writes what differs from the last call.
+    /// Writes the changes since the previous call.
     pub fn write(&mut self, set: &Assignments) {
         let result = match self.file.take() {
             Some(file) if file.appended_len < file.base_len.max(MIN_COMPACTION_SIZE) => {
@@ -80,10 +81,10 @@ impl AssignmentCache {
         };
         match result {
             Ok(file) => self.file = Some(file),
-            // The next call writes a whole new file.
+            // The next call rewrites the file.
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "could not write the assignments to the cache");
+                tracing::warn!(%path, %error, "failed to write assignment cache");
             }
         }
     }
@@ -109,7 +110,7 @@ impl CacheFile {
     }
 }
 
-/// A message with its length before it, and the checksum of both after it.
+/// Encodes a length-prefixed message, followed by a checksum of the prefix and the message.
 fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
     let message =
         AssignmentsMessage { r#type: kind.into(), changes, ..AssignmentsMessage::default() };
@@ -118,8 +119,8 @@ fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
     bytes
 }
 
-/// Takes the first message off `rest`. `None` if there is no whole one: a power cut may leave a part of it, or zeros, which would
-/// read as a message that removes everything.
+/// Decodes and consumes the first message in `rest`. Returns `None` if the message is incomplete. A power loss can leave
+/// a partial message or zeros, which would otherwise decode as a message that removes everything.
 fn take_message(rest: &mut &[u8]) -> Option<AssignmentsMessage> {
     let mut body = *rest;
     let length = prost::decode_length_delimiter(&mut body).ok()?;
@@ -133,7 +134,7 @@ fn take_message(rest: &mut &[u8]) -> Option<AssignmentsMessage> {
     AssignmentsMessage::decode_length_delimited(frame).ok()
 }
 
-/// The changes from `old` to `new`.
+/// Returns the changes from `old` to `new`.
 fn changes(old: &Assignments, new: &Assignments) -> Vec<AssignmentChange> {
     let networks = diff(&old.networks, &new.networks, Item::Network);
     let endpoints = diff(&old.endpoints, &new.endpoints, Item::Endpoint);
@@ -146,7 +147,7 @@ fn diff<'a, T: Clone + PartialEq>(
     new: &'a ById<T>,
     item: fn(T) -> Item,
 ) -> impl Iterator<Item = AssignmentChange> + 'a {
-    // Most are the same allocation. After a new session none is, though most are equal.
+    // Most entries share an allocation. After a new session they must be compared by value.
     let same = |a: &Arc<T>, b: &Arc<T>| Arc::ptr_eq(a, b) || a == b;
     let removed = old.iter().filter(|(id, _)| !new.contains_key(*id));
     let updated = new
@@ -213,7 +214,7 @@ mod tests {
         for length in first..bytes.len() {
             fs::write(&path, &bytes[..length]).unwrap();
             assert_eq!(cached(), shop.networks);
-            // Some file systems give a file its new length before its content.
+            // Some filesystems persist the new file length before the data.
             let zeros = vec![0; bytes.len() - length + 9];
             fs::write(&path, [&bytes[..length], &zeros].concat()).unwrap();
             assert_eq!(cached(), shop.networks, "zeros after {length}");
@@ -227,7 +228,7 @@ mod tests {
         let (shop, depot) = (with_network("shop"), with_network("depot"));
         AssignmentCache::new(&path).write(&shop);
         let cuts = PowerCutRecorder::record(dir.path(), copies.path());
-        // A restarted daemon writes the whole file anew.
+        // A restarted daemon rewrites the whole file.
         AssignmentCache::new(&path).write(&depot);
         let read = |copy: PathBuf| AssignmentCache::new(&copy.join("networks")).read().unwrap();
         let cached: Vec<_> = cuts.finish().unwrap().into_iter().map(read).collect();
@@ -256,7 +257,7 @@ mod tests {
         cache.write(&set);
         set.peers.insert("a".into(), peer("a").1);
         cache.write(&set);
-        assert_eq!(length(), first, "nothing has changed");
+        assert_eq!(length(), first, "unchanged assignments should not be written");
         set.peers.remove("a");
         for round in 0..10 {
             set.networks
@@ -265,6 +266,6 @@ mod tests {
             let cached = AssignmentCache::new(&path).read().unwrap();
             assert!(cached.networks == set.networks && cached.peers == set.peers);
         }
-        assert!(length() < MIN_COMPACTION_SIZE, "it was written anew");
+        assert!(length() < MIN_COMPACTION_SIZE, "file should have been compacted");
     }
 }

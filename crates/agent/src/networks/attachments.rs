@@ -1,4 +1,4 @@
-//! What guests need of the node's networks: that they are up, and their names in the guests' own resolver.
+//! Network support for attached containers: waiting for a network and loading its records into their DNS server.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -12,18 +12,19 @@ use super::{LastApplied, Networks, NetworksError};
 use crate::assignment::Assignments;
 
 impl Networks {
-    /// Waits until a network is up here, with a guest's address in it.
+    /// Waits until the network is up on this node and contains the attachment's address.
     pub(crate) async fn wait_ready(
         &self,
         id: &str,
         address: Ipv4Addr,
     ) -> Result<(), NetworksError> {
-        // The guests' resolver may not have its names.
+        // The attached containers' DNS server may not have this network's records yet.
         self.shared.reapply.notify_one();
         self.shared.refs.wait_ready(&[(id.to_owned(), address)]).await
     }
 
-    /// Gives the guests' resolver the names of a network while there are guests in it: all of them at first, then `update`.
+    /// Syncs a network's records to the attached containers' DNS server while the network has attachments. Sends the
+    /// full zone the first time and `update` afterward.
     pub(super) async fn sync_attachment_zone(
         &self,
         set: &Assignments,
@@ -49,14 +50,14 @@ impl Networks {
         match result {
             Ok(()) => attachments.set_dns_ready(id, true),
             Err(error) => {
-                // Next time it gets all of them.
+                // Send the full zone on the next attempt.
                 last.attachment_zones.remove(id);
                 log_update_error(id, &error);
             }
         }
     }
 
-    /// Takes the names of a network from the guests' resolver.
+    /// Removes a network's records from the attached containers' DNS server.
     pub(super) async fn remove_attachment_zone(&self, id: &str, last: &mut LastApplied) {
         let attachments = &self.shared.attachments;
         if !last.attachment_zones.remove(id) {
@@ -72,7 +73,7 @@ impl Networks {
 }
 
 fn log_update_error(network: &str, error: &io::Error) {
-    tracing::warn!(network, %error, "could not update the names of a network for guests");
+    tracing::warn!(network, %error, "failed to update DNS records for attached containers");
 }
 
 #[cfg(test)]

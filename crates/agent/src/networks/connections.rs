@@ -1,7 +1,8 @@
-//! Waits for a task's connections, as the kernel shows them. A task without a health check is ready when its program listens. It
-//! is stopped only when its clients have been served, and its network is removed only when all that it sent has arrived.
+//! Waits on the state of a task's TCP connections. A task without a health check is ready when it is listening. A task
+//! is stopped only after its clients have been served, and its network is removed only after all sent data has been
+//! acknowledged.
 //!
-//! Each wait has a limit, because only clients profit from it: nothing else depends on it.
+//! Every wait has a timeout, because it only benefits clients and is not required for correctness.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,22 +11,22 @@ use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
 use crate::networks::Networks;
 
-/// Time between two checks.
+/// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Longest wait for a program to listen. Slower ones need a health check.
+/// Timeout for a task to start listening. Slower applications need a health check.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait for a port that only the image exposes: a task's command often does not serve it.
+/// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
 const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// So many checks in a row must find no change, because a connection may still be on its way when no other is open.
+/// Number of consecutive checks that must observe no change, because a connection may be in flight while none is open.
 const QUIET_CHECKS: u32 = 6;
-/// Connections that stay unchanged for so long are idle: their clients keep them open, and will open new ones.
+/// Duration after which unchanged connections are considered idle keep-alive connections that clients will reopen.
 const IDLE_AFTER: Duration = Duration::from_millis(400);
-/// Longest wait for clients to be served.
+/// Timeout for open connections to be served.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest wait for sent data to arrive: lost packets can be sent again a few times.
+/// Timeout for sent data to be acknowledged. Allows a few retransmissions.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Ports on which clients of a task expect it.
+/// Ports on which a task is expected to listen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpectedPorts {
     /// Ports that the service publishes. The task must listen on all of them.
@@ -55,14 +56,14 @@ impl ExpectedPorts {
     }
 }
 
-/// The connections of one task.
+/// Monitors the connections of one task.
 pub struct Connections<'a> {
     networks: &'a Networks,
     task_id: &'a str,
 }
 
 impl<'a> Connections<'a> {
-    /// For a task without a network namespace of its own, all waits end at once.
+    /// Creates a monitor. If the task does not have its own network namespace, all waits return immediately.
     pub fn new(networks: &'a Networks, task_id: &'a str) -> Self {
         Self { networks, task_id }
     }
@@ -73,28 +74,28 @@ impl<'a> Connections<'a> {
             return;
         }
         let timeout = expected.timeout();
-        // If the kernel does not tell, there is no wait.
+        // Do not wait if the sockets cannot be listed.
         let is_met = move || listening().is_none_or(|listening| expected.is_met(&listening));
         self.poll_until(timeout, is_met).await;
     }
 
-    /// Waits until the task has served its clients. New ones must not be led to it any more.
+    /// Waits until the task has served its clients. The task must already be removed from load balancing.
     pub async fn wait_until_served(&self) {
         let mut quiet = QuietPeriod::default();
         let is_served = move || {
             quiet.is_over(TcpCounters::read(), Instant::now())
-                // Half-open connections are not among those that the kernel counts. Listing them is slow, so it comes last.
+                // The kernel counters exclude half-open connections. Check them last, because listing sockets is slow.
                 && !PendingIo::read().half_open
         };
         self.poll_until(SERVE_TIMEOUT, is_served).await;
     }
 
-    /// Waits until all data that the task has sent has arrived. The kernel drops the rest when the network is removed.
+    /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
     pub async fn wait_until_sent(&self) {
         self.poll_until(SEND_TIMEOUT, || !PendingIo::read().unsent).await;
     }
 
-    /// Waits until `condition` holds, on a thread in the task's network namespace.
+    /// Polls `condition` on a thread in the task's network namespace until it returns `true`.
     async fn poll_until(
         &self,
         timeout: Duration,
@@ -110,27 +111,27 @@ impl<'a> Connections<'a> {
             }
             true
         };
-        // An error means that there is no such namespace, and nothing to wait for.
+        // An error means that the namespace does not exist, so no wait is needed.
         if let Ok(false) = self.networks.run_in_sandbox(self.task_id, wait).await {
             tracing::debug!(
                 task = %self.task_id, ?timeout,
-                "a wait for the connections of a task timed out"
+                "timed out waiting for task connections"
             );
         }
     }
 }
 
-/// Connections to a task, as the kernel counts them.
+/// Kernel TCP counters of a task's network namespace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct TcpCounters {
-    /// Connections that were accepted since the namespace was made.
+    /// Number of connections accepted since the namespace was created.
     accepted: u64,
-    /// Connections that are open now, in both directions.
+    /// Number of established connections, inbound and outbound.
     open: u64,
 }
 
 impl TcpCounters {
-    /// Reads the numbers of the calling thread's namespace.
+    /// Reads the counters of the calling thread's namespace.
     fn read() -> Self {
         std::fs::read_to_string("/proc/thread-self/net/snmp")
             .ok()
@@ -138,7 +139,7 @@ impl TcpCounters {
             .unwrap_or_default()
     }
 
-    /// The file has two lines for each protocol: names, and values in the same order.
+    /// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol.
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines().filter_map(|line| line.strip_prefix("Tcp: "));
         let (names, values) = (lines.next()?.split(' '), lines.next()?.split(' '));
@@ -154,11 +155,11 @@ impl TcpCounters {
     }
 }
 
-/// Tells when connections neither open nor close any more.
+/// Detects when connections have stopped opening and closing.
 #[derive(Debug, Default)]
 struct QuietPeriod {
     last: Option<(TcpCounters, Instant)>,
-    /// How many checks in a row have found no change.
+    /// Number of consecutive checks without a change.
     checks: u32,
 }
 
@@ -172,14 +173,14 @@ impl QuietPeriod {
             }
             _ => {
                 *self = Self { last: Some((counters, now)), checks: 0 };
-                // A task without any client so far is no server.
+                // A task that has never accepted a connection is not a server.
                 counters.accepted == 0
             }
         }
     }
 }
 
-/// Ports in the calling thread's namespace on which others can reach a program; `None` if the kernel does not tell.
+/// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the sockets cannot be listed.
 fn listening() -> Option<BTreeSet<u16>> {
     let sockets = sock_diag::listening().ok()?;
     Some(
@@ -195,26 +196,26 @@ fn is_reachable(socket: &TcpSocket) -> bool {
     !socket.local.ip().is_loopback()
 }
 
-/// What is still under way on connections of a network namespace, except on its loopback.
+/// Pending activity on the non-loopback connections of a network namespace.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PendingIo {
-    /// A client has begun to connect.
+    /// Whether an inbound handshake is in progress.
     half_open: bool,
-    /// The other side has not acknowledged all data, or the end of a connection.
+    /// Whether any data or FIN has not been acknowledged by the peer.
     unsent: bool,
 }
 
 impl PendingIo {
-    /// Reads the numbers of the calling thread's namespace.
+    /// Reads the state of the calling thread's namespace.
     fn read() -> Self {
-        // If the kernel does not tell, there is nothing to wait for.
+        // Do not wait if the sockets cannot be listed.
         let sockets = sock_diag::connected().unwrap_or_default();
         sockets.iter().filter(|socket| is_reachable(socket)).fold(Self::default(), Self::with)
     }
 
     fn with(self, socket: &TcpSocket) -> Self {
         let unsent = socket.unsent > 0 && socket.state != TcpState::SynSent;
-        // Data of the task that a proxy in this namespace has not passed on yet.
+        // Data from the task that a proxy in this namespace has not forwarded yet.
         let unread = socket.unread > 0 && socket.state == TcpState::CloseWait;
         Self {
             half_open: self.half_open || socket.state == TcpState::SynReceived,
@@ -242,7 +243,7 @@ mod tests {
         use TcpState::{CloseWait, Other, SynReceived, SynSent};
         for (state, unsent, unread, expected) in [
             (Other, 1, 0, true),
-            // Connections that were never made.
+            // Connection that was never established.
             (SynSent, 1, 0, false),
             (Other, 0, 31, false),
             (CloseWait, 0, 31, true),
@@ -273,19 +274,23 @@ mod tests {
                 quiet.is_over(counters, start + Duration::from_millis(*millis))
             })
         };
-        assert_eq!(quiet_after(&[(0, 0, 2)]), Some(0), "it is no server");
+        assert_eq!(quiet_after(&[(0, 0, 2)]), Some(0), "task without clients should not wait");
         let samples =
             |first: u64, interval: u64, count: u64, accepted, open| -> Vec<(u64, u64, u64)> {
                 (0..count).map(|index| (first + index * interval, accepted, open)).collect()
             };
         assert_eq!(quiet_after(&samples(0, 20, 9, 700, 0)), Some(6));
         let another = [samples(0, 20, 4, 700, 0), samples(80, 20, 9, 701, 0)].concat();
-        assert_eq!(quiet_after(&another), Some(10), "one more came");
-        assert_eq!(quiet_after(&samples(0, 100, 9, 700, 3)), Some(6), "they keep theirs open");
+        assert_eq!(quiet_after(&another), Some(10), "new connection should reset the period");
+        assert_eq!(
+            quiet_after(&samples(0, 100, 9, 700, 3)),
+            Some(6),
+            "idle connections should not block"
+        );
         assert_eq!(
             quiet_after(&samples(0, 20, 9, 700, 3)),
             None,
-            "they may be waiting for answers"
+            "recently active connections should block"
         );
     }
 }

@@ -1,8 +1,8 @@
-//! Addresses of the node's local network, which leads out for tasks that have no other network that does: those without
-//! networks, or in the ingress network only. They mean nothing outside the node.
+//! Address allocation for the default bridge, a node-local network. It provides external connectivity to tasks that have
+//! no networks or only the ingress network. The addresses are not routable outside the node.
 //!
-//! Each address is in a file named after its task, so that a restarted daemon assigns none twice. The files need no sync: after a
-//! power cut, no container has its address any more.
+//! Each address is stored in a file named after its task, so that a restarted daemon does not allocate it twice. The
+//! files are not synced, because no container keeps its address across a power loss.
 
 use std::fs;
 use std::io;
@@ -14,32 +14,32 @@ use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use swarm_api::subnet::{is_catch_all, overlap};
 
-/// Id of the local network.
+/// Network ID of the default bridge.
 pub const LOCAL_NETWORK: &str = "local";
-/// Subnets to choose from. The first one is used that overlaps with no route of the host. They stay clear of the cluster's
-/// address pool, 10.0.0.0/8, and as far as possible of Docker's networks, which begin at 172.17.0.0.
+/// Candidate subnets. The first that overlaps no host route is used. They avoid the cluster's address pool (10.0.0.0/8)
+/// and, as far as possible, Docker's networks, which start at 172.17.0.0.
 pub const LOCAL_SUBNETS: [Ipv4Net; 6] = [
     Ipv4Net::new_assert(Ipv4Addr::new(172, 30, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 29, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 28, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 27, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 224, 0), 20),
-    // Reserved for benchmarks of network devices (RFC 2544): hardly any host uses it.
+    // Reserved for network device benchmarks (RFC 2544) and rarely in use.
     Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 16),
 ];
 
-/// The addresses of the local network. Clones share them.
+/// Address allocator for the default bridge. Clones share the same state.
 #[derive(Clone)]
 pub struct LocalAddresses {
     subnet: Ipv4Net,
     dir: Arc<Path>,
-    /// Held while a free address is looked for and written down.
+    /// Locked while an address is selected and persisted.
     alloc_lock: Arc<Mutex<()>>,
 }
 
 impl LocalAddresses {
-    /// Chooses the first of `subnets` that overlaps with none of the host's `routes`. While addresses in `dir` are in use, their
-    /// subnet stays.
+    /// Opens the allocator with the first of `subnets` that overlaps none of the host's `routes`. If `dir` contains
+    /// allocated addresses, their subnet is retained.
     pub fn open(dir: &Path, subnets: &[Ipv4Net], routes: &[Ipv4Net]) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let used = allocated_addresses(dir)?;
@@ -52,7 +52,7 @@ impl LocalAddresses {
         Ok(Self { subnet: *chosen, dir: dir.into(), alloc_lock: Arc::default() })
     }
 
-    /// Whether any task has an address.
+    /// Returns whether any task has an address.
     pub fn is_used(&self) -> bool {
         fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some())
     }
@@ -61,35 +61,36 @@ impl LocalAddresses {
         self.subnet
     }
 
-    /// Whether the task has an address.
+    /// Returns whether the task has an address.
     pub fn contains(&self, task_id: &str) -> bool {
         self.path(task_id).exists()
     }
 
-    /// The task's address: the one that it has, or a free one. `None` if none is free or its file cannot be written. Blocks.
+    /// Returns the task's address, allocating one if necessary. Returns `None` if the subnet is exhausted or the file
+    /// cannot be written. Performs blocking I/O.
     pub fn assign(&self, task_id: &str) -> Option<Ipv4Addr> {
         let _assigning = self.alloc_lock.lock();
-        // A crash may have left an empty file, which counts as none.
+        // An empty file left by a crash is treated as missing.
         if let Ok(text) = fs::read_to_string(self.path(task_id))
             && let Ok(address) = text.trim().parse()
         {
             return Some(address);
         }
         let used = allocated_addresses(&self.dir).ok()?;
-        // The first address is the gateway's.
+        // The first address is reserved for the gateway.
         let free = self.subnet.hosts().skip(1).find(|address| !used.contains(address))?;
         let path = self.path(task_id);
         swarm_disk::with_reserve(&path, || fs::write(&path, free.to_string())).ok()?;
         Some(free)
     }
 
-    /// Frees the task's address. Blocks.
+    /// Releases the task's address. Performs blocking I/O.
     pub fn release(&self, task_id: &str) {
         match fs::remove_file(self.path(task_id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(
                     task = %task_id, %error,
-                    "could not free the local address of a task"
+                    "failed to release local address of task"
                 );
             }
             _ => {}
@@ -101,7 +102,7 @@ impl LocalAddresses {
     }
 }
 
-/// The addresses in use.
+/// Returns the allocated addresses.
 fn allocated_addresses(dir: &Path) -> io::Result<Vec<Ipv4Addr>> {
     let read = |entry: io::Result<fs::DirEntry>| {
         let file = entry.ok().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))?;
@@ -140,7 +141,7 @@ mod tests {
         let moved = open(&routes);
         assert_eq!(moved.subnet(), LOCAL_SUBNETS[1]);
         moved.assign("t1").unwrap();
-        assert_eq!(open(&[]).subnet(), LOCAL_SUBNETS[1], "a task lives there");
+        assert_eq!(open(&[]).subnet(), LOCAL_SUBNETS[1], "subnet should not change while in use");
         moved.release("t1");
         assert!(!moved.is_used());
         assert_eq!(open(&[]).subnet(), LOCAL_SUBNETS[0]);

@@ -1,4 +1,4 @@
-//! Name resolution for containers: the names of each network, and for each task a resolver at 127.0.0.11 in its sandbox.
+//! DNS for containers: the records of each network, and a resolver at 127.0.0.11 in each task's sandbox.
 
 pub(super) mod zone;
 
@@ -16,17 +16,17 @@ use self::zone::ZoneUpdate;
 use super::{LastApplied, Networks, NetworksError, SandboxSpec};
 use crate::assignment::Assignments;
 
-/// What the service asks for instead of the host's settings.
+/// Returns the service's overrides of the host resolver configuration.
 pub(crate) fn dns_overrides(dns: &DnsConfig) -> DnsOverrides {
     let DnsConfig { nameservers, search, options } = dns.clone();
     DnsOverrides { nameservers, search, options }
 }
 
-/// What a task decides of how its names are resolved.
+/// Task-specific DNS settings.
 #[derive(Debug, Clone)]
 pub(super) struct DnsSettings {
     networks: Vec<String>,
-    /// Whether the task has an address in the node's local network, which leads out.
+    /// Whether the task has an address on the default bridge, which provides external connectivity.
     has_local: bool,
     stack: String,
     dns: DnsConfig,
@@ -40,7 +40,7 @@ impl DnsSettings {
 }
 
 impl Networks {
-    /// Gives the resolver the names of a network: all of them at first, then those that have changed.
+    /// Sends a network's records to the DNS server: the full zone the first time, and incremental changes afterward.
     pub(super) async fn apply_dns_records(
         &self,
         set: &Assignments,
@@ -64,7 +64,7 @@ impl Networks {
         }
     }
 
-    /// Serves 127.0.0.11 in the sandbox, unless it is served already.
+    /// Starts serving DNS on 127.0.0.11 in the sandbox, if not already started.
     pub(super) async fn serve_dns(
         &self,
         task_id: &str,
@@ -75,7 +75,7 @@ impl Networks {
         self.serve(task_id, WorkerSpec::Resolver(scope)).await
     }
 
-    /// Reads the host's resolver settings. If they have changed, running containers use the new name servers too.
+    /// Reloads the host resolver configuration and applies any changes to running containers.
     async fn reload_host_dns(&self) {
         self.shared.host_names.refresh().await;
         let current = self.shared.host_names.current();
@@ -84,18 +84,18 @@ impl Networks {
         {
             return;
         }
-        tracing::info!("the host has other name servers or search domains now");
+        tracing::info!("host name servers or search domains changed");
         let settings = self.shared.dns_settings.lock().clone();
         for (task, settings) in settings {
             let work = WorkerSpec::Resolver(self.scope(&settings));
             if let Err(error) = self.shared.resolver.update(&task, work).await {
-                tracing::warn!(%task, %error, "could not update a task's name servers");
+                tracing::warn!(%task, %error, "failed to update name servers of task");
             }
         }
     }
 
-    /// Relays published ports to the task with the PROXY protocol, which tells it its clients' addresses. The pairs are the
-    /// task's own port and the published one.
+    /// Relays published ports to the task using the PROXY protocol, which preserves client addresses. Each pair contains
+    /// a target port and a published address.
     pub(super) async fn serve_proxied(
         &self,
         task_id: &str,
@@ -103,7 +103,7 @@ impl Networks {
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress.lock().clone();
-        // After a restart the ingress network may not be known yet, and the ports are relayed already.
+        // After a restart, the ingress network may not be assigned yet, but the relays are still running.
         let Some((_, address)) = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
         else {
             return Ok(());
@@ -123,7 +123,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Opens the sockets for `work` in the task's network namespace, and hands them to the resolver.
+    /// Opens the sockets for `work` in the task's network namespace and passes them to the DNS server.
     async fn open_sockets(&self, task_id: &str, work: &WorkerSpec) -> Result<(), NetworksError> {
         let sockets = match work {
             WorkerSpec::Resolver(_) => {
@@ -140,7 +140,7 @@ impl Networks {
         let internal_networks = self.shared.internal.lock();
         let ingress = self.shared.ingress.lock();
         let mut non_ingress = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).peekable();
-        // A container without any network has a resolver too, and must not reach the world through it.
+        // A container without networks still has a resolver, which must not forward its queries upstream.
         let only_internal = networks.is_empty()
             || (non_ingress.peek().is_some()
                 && non_ingress.all(|id| internal_networks.contains(id)));
@@ -152,7 +152,7 @@ impl Networks {
         Scope { networks, stack, ndots, upstreams, internal }
     }
 
-    /// Starts the resolver again if somebody has ended it, and opens the sockets again that single containers have lost.
+    /// Restarts the DNS server if it has exited, and reopens any container sockets that were lost.
     pub(super) async fn repair_dns(&self) {
         self.reload_host_dns().await;
         let check = match self.shared.resolver.check().await {
@@ -160,17 +160,17 @@ impl Networks {
             Err(error) => {
                 return tracing::warn!(
                     %error,
-                    "could not repair the containers' resolver, trying again soon"
+                    "failed to repair DNS server; retrying"
                 );
             }
         };
         if check.restarted {
-            self.shared.repairs.record_resolver("of all tasks");
+            self.shared.repairs.record_resolver("for all tasks");
         }
         for (task, work) in check.without_sockets {
             match self.open_sockets(&task, &work).await {
-                Ok(()) => self.shared.repairs.record_resolver(&format!("of task {task}")),
-                Err(error) => tracing::warn!(task, %error, "could not repair a task's resolver"),
+                Ok(()) => self.shared.repairs.record_resolver(&format!("for task {task}")),
+                Err(error) => tracing::warn!(task, %error, "failed to repair DNS resolver of task"),
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Takes a task out of load balancing before it is stopped: every node first stops leading new connections to it. The nodes
-//! tell the managers which assignments they have applied, and the managers tell this node when all have. The wait has a limit:
-//! a task that is to stop does stop.
+//! Removes a task from load balancing before it is stopped, so that no node routes new connections to it. Nodes report
+//! the applied assignment version to the managers, which notify this node once all nodes are up to date. The wait is
+//! bounded so that the task is always stopped.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use tonic::Status;
 
 use crate::session_state::{Connection, SessionState, next_connection};
 
-/// Longest delay of a task's end. Most causes of a delay pass sooner: a new leader is there within seconds, and nodes that are
-/// lost are declared down.
+/// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a leader is elected within
+/// seconds and unreachable nodes are marked down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which connections arrive that were led to the task just before it was taken out.
+/// Grace period for connections routed to the task just before its removal.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(20);
 
-/// The assignments that this node's networks are equal to.
+/// Version of the assignments applied to this node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// The session that the version belongs to.
+    /// Session in which the version is valid.
     pub session_id: String,
     pub version: u64,
 }
 
-/// Waits for tasks to be out of load balancing. Cheap to clone.
+/// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Drain {
     session: watch::Receiver<SessionState>,
@@ -38,7 +38,7 @@ impl Drain {
         Self { session }
     }
 
-    /// Returns when no node leads new connections to the task, or after [`DRAIN_TIMEOUT`].
+    /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`].
     pub async fn wait(&self, task: &Task) {
         if timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await.is_ok() {
             sleep(IN_FLIGHT_GRACE).await;
@@ -46,12 +46,12 @@ impl Drain {
             let waited = DRAIN_TIMEOUT;
             tracing::warn!(
                 task = %task.id, ?waited,
-                "stopping a task that not every node has drained"
+                "timed out waiting for all nodes to drain the task; stopping it"
             );
         }
     }
 
-    /// Asks the managers. If a session ends before they answer, asks over the next one.
+    /// Waits for the managers' confirmation, retrying on the next session if the current one closes.
     async fn wait_for_managers(&self, task: &Task) {
         let mut session = self.session.clone();
         let mut connection = session.borrow().connection.clone();
@@ -62,7 +62,7 @@ impl Drain {
                     Err(error) => {
                         tracing::info!(
                             task = %task.id, %error,
-                            "could not ask whether a task is drained"
+                            "failed to query drain status of task"
                         );
                     }
                 }
@@ -81,7 +81,7 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<(), Statu
     DispatcherClient::new(connection.channel.clone()).await_drained(request).await.map(drop)
 }
 
-/// Tells the managers what this node has applied, until the connection breaks.
+/// Reports the applied assignment version to the managers until the connection fails.
 pub async fn acknowledge(
     connection: Connection,
     mut applied: watch::Receiver<Applied>,
@@ -89,12 +89,12 @@ pub async fn acknowledge(
     let mut client = DispatcherClient::new(connection.channel);
     loop {
         let Applied { session_id, version } = applied.borrow_and_update().clone();
-        // Versions count within their session only.
+        // Versions are only valid within their session.
         if session_id == connection.session_id {
             client.networks_applied(NetworksAppliedRequest { session_id, version }).await?;
         }
         if applied.changed().await.is_err() {
-            // The agent is ending, and this future with it.
+            // The agent is shutting down and will drop this future.
             std::future::pending::<()>().await;
         }
     }

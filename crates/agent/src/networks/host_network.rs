@@ -1,8 +1,9 @@
-//! The host's own network beside the cluster's: its routes and the ports of its programs, of which the managers are told, and
-//! conflicts between both. No subnet of a network is to overlap with the routes, and no operator is to take the ports.
+//! Monitors the host's network configuration and detects conflicts with cluster networks. The host's routes and
+//! listening ports are reported to the managers, so that subnets do not overlap the routes and operators cannot publish
+//! the ports.
 //!
-//! A conflict arises when a route, a listening program or a firewall rule comes after the network or the service. Conflicts are
-//! logged and found by the doctor.
+//! A conflict occurs when a route, listening process or firewall rule is added after the network or service. Conflicts
+//! are logged and reported by the doctor.
 
 pub(crate) mod firewall;
 
@@ -28,51 +29,51 @@ use crate::assignment::Assignments;
 use crate::networks::default_bridge::LOCAL_NETWORK;
 use crate::networks::plan;
 
-/// The pause between two checks is so many times as long as the check took, because a host may have very many routes and sockets.
+/// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
 const INTERVAL_FACTOR: u32 = 100;
-/// Longest pause between two checks. A check may take long only because it waited for changes of networks.
+/// Maximum interval between checks. A check may have been slow only because it waited for network updates.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// From this port on, the kernel gives them to programs that ask for any: nobody knows those by their numbers.
+/// First port of the ephemeral range. Ephemeral ports are not reported, because clients do not rely on their numbers.
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
-/// Most ports of programs that the managers are told of.
+/// Maximum number of host ports reported to the managers.
 const MAX_PORTS: usize = 256;
 
-/// Digits of a container's id that people are shown.
+/// Length of an abbreviated container ID.
 const SHORT_ID_LEN: usize = 12;
 
-/// What the managers are told of the host's network. It may change while the node runs.
+/// Host network state reported to the managers. May change while the node is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostNetwork {
-    /// Subnets that the host has routes to.
+    /// Destination subnets of the host's routes.
     pub routes: Vec<Ipv4Net>,
-    /// MTU of the link with the data-path address, in bytes; 0 if it is unknown.
+    /// MTU in bytes of the interface with the data path address, or 0 if unknown.
     pub mtu: u32,
-    /// TCP ports by whose numbers programs of the host are known.
+    /// Non-ephemeral TCP ports in use by host processes.
     pub ports: Vec<u32>,
-    /// The same for UDP.
+    /// Non-ephemeral UDP ports in use by host processes.
     pub udp_ports: Vec<u32>,
 }
 
-/// Something that cannot be reached because of the host's own network, or because of the cluster's.
+/// A conflict between the host network and a cluster network that breaks connectivity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Conflict {
-    /// Containers of a network cannot reach what a route of the host leads to.
+    /// A network's subnet overlaps a host route, so its containers cannot reach the route's destination.
     Route { network: String, subnet: Ipv4Net, route: Ipv4Net },
-    /// Nobody can reach a program on the host, because a service publishes its port.
+    /// A host process is unreachable because a service publishes its port.
     Process { service: String, port: u32, listen_addr: SocketAddr },
-    /// Nobody reaches a service at its published port, because that leads to a container that a user has started.
+    /// A service's published port is forwarded to a standalone container instead.
     Container { service: String, port: u32, protocol: Protocol, container: String },
-    /// Containers cannot reach the outside, nor the outside published ports: the host's firewall drops both.
+    /// The host firewall drops outbound container traffic and inbound traffic to published ports.
     Firewall { chain: String },
-    /// Other nodes cannot reach this one at its data-path address, because the host has another address now.
+    /// The data path address is no longer assigned to the host, so other nodes cannot reach it.
     MissingAddress { address: Ipv4Addr },
-    /// Containers in networks without encryption cannot reach those on another node, whose address is translated on the way.
+    /// A peer is behind NAT, so its containers are unreachable on unencrypted networks.
     NatPeer { hostname: String, address: String, source_addr: IpAddr, networks: String },
 }
 
 impl Conflict {
-    /// What the conflict is about.
+    /// Returns a description of the affected resource.
     pub fn subject(&self) -> String {
         match self {
             Self::Route { network, .. } => format!("network {network}"),
@@ -83,31 +84,29 @@ impl Conflict {
                 let protocol = protocol_name(*protocol);
                 format!("published port {port}/{protocol} of service {service}")
             }
-            Self::Firewall { .. } => "firewall of this host".to_owned(),
-            Self::MissingAddress { address } => format!("data-path address {address}"),
+            Self::Firewall { .. } => "host firewall".to_owned(),
+            Self::MissingAddress { address } => format!("data path address {address}"),
             Self::NatPeer { hostname, networks, .. } => {
-                format!("way from {hostname} (network {networks})")
+                format!("path from {hostname} (network {networks})")
             }
         }
     }
 
-    /// What to do.
+    /// Returns the suggested fix.
     pub fn remedy(&self) -> String {
         let remedy = match self {
             Self::Route { .. } => {
-                "make the network anew, with --subnet where no node reaches anything else"
+                "recreate the network with a --subnet that does not overlap any node's routes"
             }
-            Self::Process { .. } => "end that program, or publish another port",
-            Self::Container { .. } => "remove that container, or publish another port",
+            Self::Process { .. } => "stop that process or publish a different port",
+            Self::Container { .. } => "remove that container or publish a different port",
             Self::Firewall { chain } => {
                 let command = firewall::allow_command(chain, Traffic::Containers);
-                return format!("let networks through: {command}");
+                return format!("allow container traffic: {command}");
             }
-            Self::MissingAddress { .. } => {
-                "start swarmd anew: it finds the address that the host has now"
-            }
+            Self::MissingAddress { .. } => "restart swarmd to detect the host's current address",
             Self::NatPeer { .. } => {
-                "make the network anew without --opt encrypted=false: encrypted ones work there"
+                "recreate the network without --opt encrypted=false; encrypted networks support NAT"
             }
         };
         remedy.to_owned()
@@ -119,55 +118,56 @@ impl fmt::Display for Conflict {
         match self {
             Self::Route { subnet, route, .. } => write!(
                 f,
-                "its subnet {subnet} overlaps with {route}, which this host reaches by a route of \
-                 its own: containers of the network cannot reach what is there"
+                "subnet {subnet} overlaps host route {route}: containers on the network cannot \
+                 reach that destination"
             ),
             Self::Process { listen_addr, .. } => write!(
                 f,
-                "a program of this host listens on {listen_addr}: its clients are led to the service"
+                "a host process listens on {listen_addr}, but its clients are forwarded to the \
+                 service"
             ),
             Self::Container { container, .. } => {
-                write!(f, "it leads to container {container} of this host, which had it first")
+                write!(f, "the port is already in use by container {container} on this host")
             }
             Self::Firewall { chain } => write!(
                 f,
-                "chain {chain} lets nothing pass that it does not know: containers reach nothing \
-                 outside, and nobody outside reaches published ports here"
+                "chain {chain} drops forwarded packets by default: containers have no external \
+                 connectivity, and published ports on this node are unreachable"
             ),
             Self::MissingAddress { .. } => f.write_str(
-                "this host does not have it any more: what other nodes send to it is lost",
+                "the address is no longer assigned to this host: packets from other nodes are lost",
             ),
             Self::NatPeer { address, source_addr, .. } => write!(
                 f,
-                "its packets come from {source_addr} instead of {address}, by an address \
-                 translation: networks without encryption take them from nodes' own addresses only"
+                "packets arrive from {source_addr} instead of {address} because of NAT: \
+                 unencrypted networks only accept packets from node addresses"
             ),
         }
     }
 }
 
 impl Networks {
-    /// The host's network, as it was found last.
+    /// Subscribes to the most recently observed host network state.
     pub fn host_network(&self) -> watch::Receiver<HostNetwork> {
         self.shared.host_network.subscribe()
     }
 
-    /// Reads the host's network again. What cannot be read stays as it was.
+    /// Reloads the host network state. Values that cannot be read are left unchanged.
     pub async fn refresh_host_network(&self) -> HostNetwork {
         let mut state = self.shared.host_network.borrow().clone();
         match self.shared.net.host_routes().await {
             Ok(routes) => state.routes = routes,
-            Err(error) => tracing::warn!(%error, "could not list the host's routes"),
+            Err(error) => tracing::warn!(%error, "failed to list host routes"),
         }
         match self.shared.net.underlay_mtu().await {
             Ok(mtu) => state.mtu = mtu,
-            Err(error) => tracing::warn!(%error, "could not look up the MTU of the data path"),
+            Err(error) => tracing::warn!(%error, "failed to get data path MTU"),
         }
         match tokio::task::spawn_blocking(sock_diag::listening).await {
             Ok(Ok(listening)) => {
                 state.ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
             }
-            failed => tracing::debug!(?failed, "could not list the host's listening sockets"),
+            failed => tracing::debug!(?failed, "failed to list listening sockets"),
         }
         if let Some(ports) = self.udp_ports().await {
             state.udp_ports = ports;
@@ -180,37 +180,37 @@ impl Networks {
         state
     }
 
-    /// The UDP ports of the host's programs. Sockets that only reserve a port for a container are left out: a service could have
-    /// so many that no room were left for the others.
+    /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container are excluded, because a
+    /// single service could otherwise exhaust the limit on reported ports.
     async fn udp_ports(&self) -> Option<Vec<u32>> {
         let reserved = || self.shared.net.reservations(swarm_overlay_net::Protocol::Udp);
         let before = reserved().await;
         let mut bound = match tokio::task::spawn_blocking(sock_diag::bound_udp).await {
             Ok(Ok(bound)) => bound,
             failed => {
-                tracing::debug!(?failed, "could not list the host's UDP sockets");
+                tracing::debug!(?failed, "failed to list UDP sockets");
                 return None;
             }
         };
-        // Containers come and go while the sockets are listed.
+        // Reservations may change while the sockets are listed.
         let reserved = &before | &reserved().await;
         bound.retain(|address| !reserved.contains(address));
         Some(non_ephemeral_ports(bound))
     }
 
-    /// Finds the present conflicts.
+    /// Returns the current conflicts.
     pub(crate) async fn conflicts(&self, set: &Assignments) -> BTreeSet<Conflict> {
         let HostNetwork { routes, .. } = self.refresh_host_network().await;
         let mut conflicts = route_conflicts(set, &routes);
         match self.shared.net.lost_data_path_address().await {
             Ok(lost) => conflicts.extend(lost.map(|address| Conflict::MissingAddress { address })),
-            Err(error) => tracing::debug!(%error, "could not look for the data-path address"),
+            Err(error) => tracing::debug!(%error, "failed to check data path address"),
         }
         match self.shared.net.chains_blocking_containers().await {
             Ok(chains) => {
                 conflicts.extend(chains.into_iter().map(|chain| Conflict::Firewall { chain }))
             }
-            Err(error) => tracing::debug!(%error, "could not read the host's firewall"),
+            Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
         }
         conflicts.extend(self.nat_conflicts(set).await);
         conflicts.extend(container_conflicts(set, &self.shared.net.standalone_ports().await));
@@ -228,12 +228,12 @@ impl Networks {
                     listening.iter().map(|socket| socket.local).collect();
                 conflicts.extend(process_conflicts(set, &listen_addrs));
             }
-            Err(error) => tracing::debug!(%error, "could not list the host's listening sockets"),
+            Err(error) => tracing::debug!(%error, "failed to list listening sockets"),
         }
         conflicts
     }
 
-    /// Finds nodes whose packets arrive from another address than their own.
+    /// Returns conflicts for peers with a source address that differs from their data path address.
     async fn nat_conflicts(&self, set: &Assignments) -> BTreeSet<Conflict> {
         if unencrypted_networks(set).is_empty() {
             return BTreeSet::new();
@@ -241,7 +241,7 @@ impl Networks {
         match self.shared.net.tunnel_status().await {
             Ok(status) => nat_conflicts(set, &status.unwrap_or_default()),
             Err(error) => {
-                tracing::debug!(%error, "could not ask from where other nodes are heard");
+                tracing::debug!(%error, "failed to query peer endpoints");
                 BTreeSet::new()
             }
         }
@@ -267,13 +267,13 @@ impl Networks {
     }
 }
 
-/// The ports by whose numbers sockets with these addresses are known, in order.
+/// Returns the sorted, non-ephemeral ports of the socket addresses.
 fn non_ephemeral_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u32> {
     let ports: BTreeSet<u16> = addresses.into_iter().map(|address| address.port()).collect();
     ports.range(..FIRST_EPHEMERAL_PORT).take(MAX_PORTS).copied().map(u32::from).collect()
 }
 
-/// Names of the overlay networks without encryption.
+/// Returns the names of the unencrypted overlay networks.
 fn unencrypted_networks(set: &Assignments) -> Vec<&str> {
     let is_unencrypted = |network: &&Arc<NetworkAssignment>| {
         network.vni != 0 && !network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted)
@@ -302,7 +302,7 @@ fn route_conflicts(set: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> 
         let all = std::iter::once(&network.subnet).chain(&network.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     };
-    // A macvlan network is meant to have the subnet of the hosts.
+    // A macvlan network intentionally shares the hosts' subnet.
     let managed = set.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
     let pairs =
         managed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
@@ -406,7 +406,7 @@ mod tests {
         assert!(nat_conflicts(&set, &status_with("192.168.7.2:4790")).is_empty());
         let conflicts = nat_conflicts(&set, &status_with("198.51.100.7:50000"));
         let conflicts: Vec<String> = conflicts.iter().map(Conflict::subject).collect();
-        assert_eq!(conflicts, ["way from w1 (network shop)"]);
+        assert_eq!(conflicts, ["path from w1 (network shop)"]);
     }
 
     #[test]
@@ -420,7 +420,7 @@ mod tests {
             let conflicts = container_conflicts(&set, &[("0123456789abcdef".into(), port)]);
             conflicts.iter().map(Conflict::to_string).collect::<String>()
         };
-        assert!(conflicts_for(8080).contains("container 0123456789ab of this host"));
+        assert!(conflicts_for(8080).contains("container 0123456789ab on this host"));
         assert_eq!(conflicts_for(80), "");
     }
 

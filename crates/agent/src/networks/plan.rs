@@ -1,4 +1,4 @@
-//! From assignments to what the data plane understands: tables, ingress ports. Pure.
+//! Converts assignments to data plane configuration: network tables and ingress ports. Performs no I/O.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -18,35 +18,35 @@ use zeroize::Zeroizing;
 
 use crate::assignment::Assignments;
 
-/// Why a network cannot be realised yet; shown on tasks that wait for it.
+/// Error returned when a network cannot be configured yet. Reported by the tasks waiting for the network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The allocator has not given this node an address.
+    /// The allocator has not assigned an address to this node.
     #[error(
-        "this node has no address in network {0} yet: its addresses may be exhausted, see the \
-         network's subnet with network inspect"
+        "this node has no address in network {0} yet: the subnet may be exhausted, check it \
+         with 'network inspect'"
     )]
     NoNodeAddress(String),
-    /// Something in the assignment does not parse.
+    /// A field of the assignment cannot be parsed.
     #[error("network {network}: invalid {field} \"{value}\"")]
     Invalid {
         /// Name of the network.
         network: String,
-        /// Which value.
+        /// Name of the invalid field.
         field: &'static str,
-        /// The value.
+        /// The invalid value.
         value: String,
     },
 }
 
-/// The table of `network` on node `self_id`.
+/// Builds the table of `network` for node `self_id`.
 pub fn table(
     set: &Assignments,
     network: &NetworkAssignment,
     self_id: &str,
 ) -> Result<NetworkTable, PlanError> {
     let node_address = match driver(network) {
-        // Nobody else has it: each node's bridge is a network of its own.
+        // Each node has a separate bridge, so the gateway address is not shared.
         Driver::Bridge => &network.gateway,
         _ if network.node_address.is_empty() => {
             return Err(PlanError::NoNodeAddress(network.name.clone()));
@@ -77,12 +77,13 @@ pub fn table(
     })
 }
 
-/// What makes the network here.
+/// Returns the network's driver.
 pub fn driver(network: &NetworkAssignment) -> Driver {
     Driver::from_spec(network.spec.as_ref())
 }
 
-/// The services on the network, with the tasks that are reached from this node: on a bridge, only its own.
+/// Returns the services on the network with the tasks reachable from this node. On a bridge network, these are only the
+/// local tasks.
 pub fn endpoints<'a>(
     set: &'a Assignments,
     network: &'a NetworkAssignment,
@@ -100,7 +101,7 @@ pub fn endpoints<'a>(
     all.map(local_only).collect()
 }
 
-/// The hosts' network that a macvlan network is.
+/// Builds the data plane configuration of a macvlan network.
 pub fn macvlan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError> {
     let spec = network.spec.clone().unwrap_or_default();
     let option = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
@@ -120,14 +121,14 @@ pub fn macvlan(network: &NetworkAssignment) -> Result<MacvlanNetwork, PlanError>
     })
 }
 
-/// Whom encrypted networks speak with, and what all nodes share.
+/// Builds the WireGuard mesh for encrypted networks from the peers and the shared secrets.
 pub fn mesh(set: &Assignments) -> Mesh {
     let secrets = set.tunnel_secrets.iter().filter_map(|(epoch, secret)| {
         let secret = secret.as_slice().try_into().ok()?;
         Some(TunnelSecret { epoch: *epoch, secret: Zeroizing::new(secret) })
     });
-    // Also those that say they are at one address: a node that left and came back is listed twice, and only its newer keys
-    // are answered there.
+    // Keep peers that report the same address. A node that left and rejoined is listed twice, and only its newer keys
+    // complete a handshake.
     let peers = set.peers.values().filter_map(|peer| mesh_peer(peer));
     Mesh { secrets: secrets.collect(), peers: peers.collect() }
 }
@@ -156,7 +157,7 @@ pub(crate) fn ipv6_subnet(network: &NetworkAssignment) -> Result<Option<Ipv6Subn
     Ok(Some(Ipv6Subnet { subnet, gateway }))
 }
 
-/// Ports that every node publishes.
+/// Returns the ports published on every node.
 pub fn ingress_ports(set: &Assignments) -> Vec<IngressPort> {
     set.endpoints
         .values()
@@ -174,14 +175,14 @@ fn ingress(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
         vip,
         host_ip: match port.host_ip.as_str() {
             "" => None,
-            // What cannot be read must not be open to everybody.
+            // Skip the port if the address is invalid, rather than publishing it on all addresses.
             address => Some(address.parse().ok()?),
         },
         local: port.local,
     })
 }
 
-/// The data plane's protocol.
+/// Converts a protocol to its data plane type.
 pub fn protocol(protocol: Protocol) -> NetProtocol {
     match protocol {
         Protocol::Tcp => NetProtocol::Tcp,
@@ -190,8 +191,8 @@ pub fn protocol(protocol: Protocol) -> NetProtocol {
     }
 }
 
-/// Who gets new connections to the service: tasks that are ready. As long as there is none, those that have started: they may
-/// wait for each other to become ready.
+/// Returns the backends eligible for new connections: the ready tasks or, if there are none, the starting tasks, which
+/// may depend on each other to become ready.
 pub(crate) fn eligible_backends<'b>(
     backends: impl Iterator<Item = &'b Backend> + Clone,
 ) -> impl Iterator<Item = &'b Backend> {
@@ -199,11 +200,11 @@ pub(crate) fn eligible_backends<'b>(
     backends.filter(move |backend| backend.ready || (!has_ready && backend.starting))
 }
 
-/// Clients from outside are led to nobody who is not ready.
+/// Builds the service's virtual IP configuration. Ingress traffic is only sent to ready tasks.
 fn vip(endpoint: &EndpointAssignment, is_ingress: bool) -> Option<Vip> {
     let eligible = eligible_backends(endpoint.backends.iter()).filter(|b| b.ready || !is_ingress);
     let mut backends: Vec<Ipv4Addr> = eligible.filter_map(|b| b.address.parse().ok()).collect();
-    // The same order on every node: a client is led to the same backend wherever it comes in.
+    // Sort so that every node maps a client to the same backend.
     backends.sort_unstable();
     Some(Vip { address: endpoint.virtual_ip.parse().ok()?, backends, balance: balance(endpoint) })
 }
@@ -214,7 +215,7 @@ fn balance(endpoint: &EndpointAssignment) -> Balance {
         LbPolicy::Random => Policy::Random,
         LbPolicy::SourceHash => Policy::SourceHash,
     };
-    // The door admits whole seconds from 1 to the most.
+    // API validation only accepts whole seconds from 1 to the maximum.
     let seconds = |d: &prost_types::Duration| u32::try_from(d.seconds).unwrap_or(IDLE_MAX);
     let idle = endpoint.idle_timeout.as_ref().map(|d| seconds(d).clamp(1, IDLE_MAX));
     Balance { policy, idle }
@@ -226,9 +227,9 @@ fn remote_endpoints(
     self_id: &str,
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
-    // What is on a node that is down is as good as dead: connections to it begin anew elsewhere.
+    // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
     let is_up = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
-    // Until its node has joined the network there is no way to it.
+    // There is no route to a task until its node has joined the network.
     let routes = nodes.iter().filter(|node| node.id != self_id && is_up(&node.id));
     let routes: HashMap<&str, Ipv4Addr> =
         routes.map(|node| (&*node.id, node.node_address)).collect();
@@ -237,7 +238,7 @@ fn remote_endpoints(
         Some(RemoteEndpoint { address: backend.address.parse().ok()?, node_address })
     });
     let mut endpoints: Vec<_> = remote.collect();
-    // A task shows up once per service and network.
+    // A task appears once per service and network.
     endpoints.sort_unstable_by_key(|endpoint| (endpoint.address, endpoint.node_address));
     endpoints.dedup_by_key(|endpoint| endpoint.address);
     endpoints
@@ -258,10 +259,9 @@ fn peers(set: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
         .collect()
 }
 
-/// Returns how far a peer's reported link MTU may lower the network's MTU on this node.
+/// Returns the peer's reported link MTU, limited so that it can safely lower the network's MTU on this node.
 ///
-/// The report is unverified, so it must not break the network here: it cannot override an explicit MTU, and cannot go below
-/// what real links and IPv6 need.
+/// The report is unverified, so it cannot override an explicit MTU or fall below the minimum required by real links and IPv6.
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
     const MIN_LINK_MTU: u32 = 1280;
@@ -291,7 +291,7 @@ fn parse<T: std::str::FromStr>(
     })
 }
 
-/// A subnet's first address that is not its own: where a node-local network has its gateway.
+/// Returns the first host address of a subnet, which node-local networks use as the gateway.
 pub fn first_address(subnet: Ipv4Net) -> Option<Ipv4Addr> {
     subnet.hosts().next()
 }
@@ -379,7 +379,7 @@ pub(crate) mod tests {
         Arc::make_mut(set.peers.get_mut("n2").unwrap()).ready = false;
         let table = table(&set, &network, "n1").unwrap();
         assert!(table.endpoints.is_empty());
-        assert_eq!(table.peers.len(), 1, "the node itself may be back at any time");
+        assert_eq!(table.peers.len(), 1, "down node should remain a peer");
     }
 
     #[test]
@@ -392,7 +392,7 @@ pub(crate) mod tests {
         assert_eq!(table.extra_subnets.len(), 1);
         let ipv6 = table.ipv6.unwrap();
         let ipv4: Ipv4Addr = "10.0.1.5".parse().unwrap();
-        // What the managers show must be what the node does.
+        // The node must derive the same address as the managers.
         assert_eq!(ipv6.derive_address(ipv4), swarm_api::subnet::derive_ipv6(ipv6.subnet, ipv4));
     }
 
@@ -478,7 +478,7 @@ pub(crate) mod tests {
         assert!(service.backends.is_sorted());
         assert_eq!(service.balance, Balance { policy: Policy::SourceHash, idle: Some(90) });
         let ports = ingress_ports(&set);
-        assert_eq!(ports.len(), 1, "an address that cannot be read is not all addresses");
+        assert_eq!(ports.len(), 1, "invalid host IP should not publish on all addresses");
         assert_eq!((ports[0].host_ip, ports[0].local), (Some(Ipv4Addr::LOCALHOST), true));
     }
 }

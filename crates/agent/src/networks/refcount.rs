@@ -1,5 +1,5 @@
-//! Which networks are up on this node, and which tasks use them. Both change at once: a network goes only while no task has asked
-//! for it, and a task that asks for one that goes waits until it is there again.
+//! Tracks which networks are up on this node and which tasks reference them. Both are updated atomically: a network is
+//! removed only while unreferenced, and a task that references a network during its removal waits until it is recreated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -11,49 +11,49 @@ use tokio::sync::watch;
 
 use super::NetworksError;
 
-/// A task whose networks do not come up within this time is rejected.
+/// Timeout for a task's networks to come up, after which the task is rejected.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The subnets with which a network was applied last, or why it could not be. Macvlan networks have none.
+/// Result of the last attempt to apply a network: its subnets (none for macvlan) or an error message.
 pub type Outcome = Result<Vec<Ipv4Net>, String>;
 
-/// Networks are named by their ids.
+/// Status of each network and the tasks that reference it. Networks are identified by ID.
 #[derive(Debug, Default)]
 pub struct NetworkRefs {
     outcomes: watch::Sender<BTreeMap<String, Outcome>>,
-    /// Networks by the task that uses them: a network stays while a task uses it.
+    /// Referenced networks by task ID. A referenced network is never removed.
     in_use: Mutex<HashMap<String, BTreeSet<String>>>,
 }
 
 impl NetworkRefs {
-    /// Notes how the last try to bring up a network ended.
+    /// Records the result of the latest attempt to apply a network.
     pub fn publish(&self, id: &str, outcome: Outcome) {
         self.outcomes.send_if_modified(|outcomes| {
             outcomes.insert(id.to_owned(), outcome.clone()).as_ref() != Some(&outcome)
         });
     }
 
-    /// All networks that are up or should be.
+    /// Returns the status of every network that is or should be up.
     pub fn outcomes(&self) -> BTreeMap<String, Outcome> {
         self.outcomes.borrow().clone()
     }
 
-    /// A task asks for these networks too. It keeps those that it has.
+    /// Adds references from a task to the networks, keeping its existing references.
     pub fn acquire(&self, task: &str, ids: &BTreeSet<String>) {
         self.in_use.lock().entry(task.to_owned()).or_default().extend(ids.iter().cloned());
     }
 
-    /// A task is in these networks alone now. Returns whether it has left any.
+    /// Replaces a task's references. Returns whether they changed.
     pub fn replace(&self, task: &str, ids: BTreeSet<String>) -> bool {
         self.in_use.lock().insert(task.to_owned(), ids.clone()) != Some(ids)
     }
 
-    /// A task needs no network any more.
+    /// Removes all references held by a task.
     pub fn release(&self, task: &str) {
         self.in_use.lock().remove(task);
     }
 
-    /// Whether a network may go, because no task uses it. From then on it counts as down.
+    /// Marks a network as down if no task references it. Returns whether the network may be removed.
     pub fn try_remove(&self, id: &str) -> bool {
         let in_use = self.in_use.lock();
         let is_unused = !in_use.values().any(|ids| ids.contains(id));
@@ -63,7 +63,7 @@ impl NetworkRefs {
         is_unused
     }
 
-    /// Waits until every network is up and has the address: a network may first have to grow for it.
+    /// Waits until every network is up and contains the attachment's address, which may require a subnet expansion.
     pub async fn wait_ready(
         &self,
         attachments: &[(String, Ipv4Addr)],
@@ -80,7 +80,9 @@ impl NetworkRefs {
         let (network, address) = down.cloned().unwrap_or((String::new(), Ipv4Addr::UNSPECIFIED));
         let reason = match outcomes.get(&network) {
             Some(Err(reason)) => reason.clone(),
-            Some(Ok(_)) => format!("address {address} is in none of its subnets on this node"),
+            Some(Ok(_)) => {
+                format!("address {address} is not in any of the network's subnets on this node")
+            }
             _ => format!("not assigned to this node within {NETWORK_TIMEOUT:?}"),
         };
         Err(NetworksError::NotReady { network, reason })
@@ -119,7 +121,7 @@ mod tests {
     async fn task_waits_for_removed_network_to_be_recreated() {
         let (refs, (ids, attachments)) = (NetworkRefs::default(), fixture());
         refs.publish("n1", up());
-        // The last task has left, and the network is being taken away when the next task asks for it.
+        // A new task references the network while it is being removed.
         assert!(refs.try_remove("n1"));
         refs.acquire("t2", &ids);
         let early = tokio::time::timeout(Duration::from_secs(1), refs.wait_ready(&attachments));

@@ -1,4 +1,4 @@
-//! Repairs in this node's networks what somebody else has changed, and inspects them for the doctor.
+//! Repairs external changes to this node's networks and inspects them for the doctor.
 
 pub mod log;
 
@@ -13,7 +13,7 @@ use super::{Networks, NetworksError, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
 use crate::networks::repair::log::Repairs;
 
-/// Pause after the check of each container, so that checks of hundreds do not slow down the whole machine.
+/// Delay after each container check, which limits the load on hosts with hundreds of containers.
 const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
 
 impl Networks {
@@ -21,7 +21,7 @@ impl Networks {
         self.shared.repairs.clone()
     }
 
-    /// Repairs everything, and returns the networks that still do not work, each with the reason.
+    /// Runs a full repair and returns the networks that are still broken, each with its error.
     pub async fn inspect(&self, set: &Assignments) -> Vec<(String, String)> {
         let failed = self
             .repair()
@@ -46,7 +46,7 @@ impl Networks {
         Ok(self.shared.net.run_in_sandbox(task_id, work).await?)
     }
 
-    /// Repairs until `over`, which takes effect after the check under way.
+    /// Repairs periodically until `done` is canceled. A check in progress runs to completion.
     pub(super) async fn repair_loop(&self, done: &CancellationToken) {
         tokio::join!(self.repair_networks(done), self.repair_services(done));
     }
@@ -65,13 +65,13 @@ impl Networks {
         }
     }
 
-    /// Repairs the resolver and the tunnel as soon as they end: containers wait for them.
+    /// Restarts the DNS server and the WireGuard process as soon as they exit, because containers depend on them.
     async fn repair_services(&self, done: &CancellationToken) {
         self.repair_dns().await;
         loop {
             tokio::select! {
                 () = done.cancelled() => return,
-                // The repair starts the tunnel's process again and gives it all that it needs.
+                // The repair restarts and reconfigures the WireGuard process.
                 () = self.shared.net.wait_tunnel_exit() => {
                     self.record_repairs(self.shared.net.repair_networks().await);
                 }

@@ -1,4 +1,4 @@
-//! The keys of encrypted networks: applies those that the managers sent, and publishes those of this node.
+//! Applies the WireGuard keys received from the managers and publishes this node's public keys.
 
 use swarm_api::TunnelKey;
 
@@ -11,7 +11,7 @@ impl Networks {
         let keys = match self.shared.net.set_mesh(&plan::mesh(set)).await {
             Ok(keys) => keys,
             Err(error) => {
-                return tracing::warn!(%error, "could not apply the keys of encrypted networks");
+                return tracing::warn!(%error, "failed to apply keys of encrypted networks");
             }
         };
         let key = |key: &swarm_overlay_net::TunnelKey| TunnelKey {

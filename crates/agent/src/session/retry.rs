@@ -1,4 +1,4 @@
-//! Which manager is tried next, and how long the agent waits before. Pure but for the random part.
+//! Manager selection and backoff for new sessions. Deterministic except for the jitter.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -7,18 +7,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// Shortest pause before a new session is tried.
+/// Minimum delay before a new session is attempted.
 pub const MIN_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest pause before a new session is tried; short, so that a manager that returns is found within seconds.
+/// Maximum delay before a new session is attempted. Kept short so that a recovered manager is found within seconds.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(4);
-/// A manager that could not be reached waits so much longer for its next turn. A cluster that has moved has many addresses
-/// where nobody is, and each takes seconds: managers that answer come before them.
+/// Penalty added to the attempt time of an unreachable manager, so that responsive managers are tried first. A relocated
+/// cluster has many stale addresses, each of which takes seconds to time out.
 const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);
 
-/// The managers that were tried, each with the time that decides on its next turn.
+/// Selects the next manager based on the time of the last attempt with each.
 pub struct ManagerPicker {
     last_attempt: HashMap<String, Instant>,
-    /// Where in the list this node begins, so that not all nodes begin with the same manager.
+    /// Starting position in the list, which spreads the nodes across managers.
     offset: usize,
 }
 
@@ -27,24 +27,24 @@ impl ManagerPicker {
         Self { last_attempt: HashMap::new(), offset }
     }
 
-    /// The manager that was tried longest ago. One that has just become known comes first: where all managers have moved,
-    /// nobody is at the addresses known before.
+    /// Returns the least recently tried manager. Newly discovered managers are returned first, because all previous
+    /// addresses are stale if the managers have moved.
     pub fn next<'m>(&mut self, managers: &'m [String]) -> Option<&'m String> {
         self.last_attempt.retain(|manager, _| managers.contains(manager));
         let (before, after) = managers.split_at(self.offset.checked_rem(managers.len())?);
         after.iter().chain(before).min_by_key(|manager| self.last_attempt.get(*manager))
     }
 
-    /// Notes that a session with `manager` has ended with `status`.
+    /// Records that a session with `manager` failed with `status`.
     pub fn record(&mut self, manager: &str, status: &Status, now: Instant) {
-        // A status that a manager has sent has no other error as its source.
+        // A status sent by a manager has no source error.
         let has_responded = status.source().is_none() && status.code() != Code::DeadlineExceeded;
         let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
         self.last_attempt.insert(manager.to_owned(), rank);
     }
 }
 
-/// A random duration between half and all of `pause`, so that nodes do not return at the same moment.
+/// Returns a random duration between half of `delay` and `delay`, so that nodes do not reconnect simultaneously.
 pub fn jitter(delay: Duration) -> Duration {
     delay.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
@@ -77,7 +77,7 @@ mod tests {
     fn prefers_responsive_manager_over_unreachable() {
         let connect_error = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
         let unreachable =
-            [Status::deadline_exceeded("no answer"), Status::from_error(connect_error.into())];
+            [Status::deadline_exceeded("no response"), Status::from_error(connect_error.into())];
         for unreachable in unreachable {
             let (mut picker, now) = (ManagerPicker::new(0), Instant::now());
             picker.record("a", &unreachable, now);

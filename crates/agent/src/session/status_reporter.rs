@@ -1,5 +1,5 @@
-//! Delivers the statuses of tasks to the managers, in batches. A status that the managers refuse does not hold up the others:
-//! it is sent again without its details.
+//! Sends task statuses to the managers in batches. A rejected status does not block the rest of its batch and is resent
+//! without its details.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tonic::{Code, Status};
 use super::{CALL_TIMEOUT, timeout_error};
 use crate::tasks::report::StatusQueue;
 
-/// Pause before statuses are sent again that the managers could not store yet.
+/// Delay before resending statuses that the managers could not store.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Delivers until the session ends, which is always an error.
+/// Sends status updates until the session fails.
 pub async fn report_statuses(
     reports: &StatusQueue,
     client: DispatcherClient<Channel>,
@@ -32,7 +32,7 @@ pub async fn report_statuses(
         };
         match result {
             Ok(rejected) => batch.complete(rejected),
-            // The managers have no room to store them. The session itself still works.
+            // The managers are out of disk space, but the session is still valid.
             Err(failure) if failure.code() == Code::Aborted => {
                 reports.record_failure(failure.message());
                 drop(batch);
@@ -46,13 +46,13 @@ pub async fn report_statuses(
     }
 }
 
-/// Whether sending the same again would end the same way.
+/// Returns whether retrying the same request would fail again.
 fn is_permanent(rejection: &Status) -> bool {
     matches!(rejection.code(), Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted)
 }
 
-/// Sends each status in a call of its own, and a refused one again without its details. Returns those that were refused even
-/// then.
+/// Sends each status in a separate call, retrying a rejected status without its details. Returns the statuses that were
+/// still rejected.
 async fn send_individually(
     client: DispatcherClient<Channel>,
     session_id: &str,
@@ -80,10 +80,10 @@ async fn send_individually(
     Ok(rejected)
 }
 
-/// The state alone, with the reason why the managers refused the rest.
+/// Reduces an update to its state and the reason for the rejection.
 fn without_details(update: &TaskStatusUpdate, rejection: &str) -> TaskStatusUpdate {
     let status = update.status.clone().unwrap_or_default();
-    let err = format!("the managers refused what the node said of the task: {rejection}");
+    let err = format!("the managers rejected the task status reported by the node: {rejection}");
     let mut minimal =
         TaskStatus { state: status.state, message: err.clone(), ..TaskStatus::default() };
     if status.state() > TaskState::Running {

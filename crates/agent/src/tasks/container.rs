@@ -1,6 +1,6 @@
-//! The [`Controller`] of real containers: it gets a task's image, makes its sandbox and container, and runs it.
+//! Container-backed [`Controller`]: fetches a task's image, creates its sandbox and container, and runs the container.
 //!
-//! A container is found again by its name (`service.slot.taskid`), so each method may be repeated after a restart.
+//! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after a restart.
 
 mod create;
 mod device_volumes;
@@ -41,10 +41,10 @@ pub use self::docker_sockets::DockerSockets;
 use self::create::CreateError;
 pub use self::error::SpecError;
 
-/// Makes the controllers of this node.
+/// Creates the task controllers of this node.
 pub struct NodeExecutor(Arc<NodeContext>);
 
-/// The parts of the node that all controllers use.
+/// Node components shared by all controllers.
 pub struct NodeContext {
     pub engine: Engine,
     pub networks: Networks,
@@ -66,8 +66,7 @@ impl NodeExecutor {
 #[tonic::async_trait]
 impl Executor for NodeExecutor {
     async fn describe(&self) -> NodeDescription {
-        // Reading the host's network may have to wait for changes of networks, and heartbeats wait for this. So the last known
-        // state is used if there is one.
+        // Prefer the cached host network state. A refresh can block on network updates, which would delay heartbeats.
         let cached = self.0.networks.host_network().borrow().clone();
         let host = if cached == HostNetwork::default() {
             self.0.networks.refresh_host_network().await
@@ -102,13 +101,13 @@ impl Executor for NodeExecutor {
 struct ContainerController {
     node: Arc<NodeContext>,
     task: Task,
-    /// Held while the container is created, which must not be interrupted.
+    /// Locked during container creation, which must not be interrupted.
     creating: Arc<tokio::sync::Mutex<()>>,
-    /// The networks that the container must be in: those of the spec, and others that it was connected to later.
+    /// Required network attachments, from the spec or connected later.
     networks: Mutex<Vec<NetworkAttachment>>,
-    /// Ports of the host as they are bound.
+    /// Currently bound host ports.
     host_ports: Mutex<Vec<PortConfig>>,
-    /// How much of the image is there.
+    /// Progress of the image fetch.
     progress: watch::Sender<String>,
 }
 
@@ -145,7 +144,8 @@ impl Controller for ContainerController {
 
     async fn start(&self) -> Result<(), StepError> {
         let engine = &self.node.engine;
-        let container = self.find().ok_or_else(|| fatal("its container is gone"))?;
+        let container =
+            self.find().ok_or_else(|| fatal("the task's container no longer exists"))?;
         if container.phase == Phase::Created {
             self.acquire_lease(&container).await?;
             self.publish_ports().await?;
@@ -160,9 +160,9 @@ impl Controller for ContainerController {
             state
         };
         tokio::select! {
-            // The end counts first, because the health is lost with it.
+            // Check for an exit first, because the health state is discarded on exit.
             biased;
-            // A task that ends at once with code 0 has run. One that fails has not started.
+            // An immediate exit with code 0 is a successful start. Any other exit code is a start failure.
             exit = engine.wait(&container.id) => match exit? {
                 exit if exit.code == 0 => Ok(()),
                 exit => Err(fatal(to_exit(&exit))),
@@ -176,10 +176,11 @@ impl Controller for ContainerController {
 
     async fn wait(&self) -> Result<Exit, StepError> {
         let engine = &self.node.engine;
-        let container = self.find().ok_or_else(|| fatal("its container is gone"))?;
+        let container =
+            self.find().ok_or_else(|| fatal("the task's container no longer exists"))?;
         let mut health = engine.health(&container.id)?;
         let unhealthy = async {
-            // Without a sender, the health is unknown.
+            // The health is unknown once the sender is dropped.
             if health.wait_for(|h| *h == HealthState::Unhealthy).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -191,7 +192,7 @@ impl Controller for ContainerController {
         let exit = match outcome {
             Some(exit) => exit,
             None => {
-                // The stop fails the checks that come after it.
+                // Capture the reason first, because health checks fail once the container is stopping.
                 let reason = self.unhealthy_message();
                 self.stop(&container).await?;
                 let mut exit = engine.wait(&container.id).await?;
@@ -207,7 +208,7 @@ impl Controller for ContainerController {
         let Some(container) = self.find() else { return Ok(()) };
         match container.phase {
             Phase::Exited(_) => return Ok(()),
-            // The first process of a container that was never started waits for its start, and must be ended too.
+            // A created container has an init process waiting for the start, which must also be stopped.
             Phase::Created => return self.stop(&container).await,
             Phase::Running => {}
         }
@@ -264,11 +265,11 @@ impl ContainerController {
 
     fn find(&self) -> Option<ContainerState> {
         let container = self.node.engine.inspect(&self.task.full_name()).ok()?;
-        // A user of this host may have given another container the same name.
+        // A standalone container may have the same name.
         (container.owner() == Owner::Task).then_some(container)
     }
 
-    /// The error of a task whose container is unhealthy, with the reason that the last check gave.
+    /// Returns the task error for an unhealthy container, including the last health check failure.
     fn unhealthy_message(&self) -> String {
         match self.find().map(|container| container.health_failure) {
             Some(failure) if !failure.is_empty() => format!("unhealthy container: {failure}"),
@@ -280,7 +281,7 @@ impl ContainerController {
         Connections::new(&self.node.networks, &self.task.id)
     }
 
-    /// The ports on which clients expect the task: those that the service publishes, or else one of those that the image exposes.
+    /// Returns the ports that the task should listen on: the published ports or, if there are none, the image's exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
         let tcp = ports.iter().filter(|p| p.protocol() == Protocol::Tcp);
@@ -295,22 +296,23 @@ impl ContainerController {
         ExpectedPorts::Exposed(names.filter_map(number).collect())
     }
 
-    /// Gives a singleton its lease, without which it does not start.
+    /// Grants a singleton container the lease that it requires to start.
     async fn acquire_lease(&self, container: &ContainerState) -> Result<(), StepError> {
         if !container.labels().contains_key(lease::LABEL) {
             return Ok(());
         }
-        let waiting = || StepError::Temporary("waiting for the managers' leave to run".into());
+        let waiting =
+            || StepError::Temporary("waiting for a singleton lease from the managers".into());
         let remaining = self.node.lease.remaining().ok_or_else(waiting)?;
         Ok(self.node.engine.lease(&container.id, remaining).await?)
     }
 
-    /// Stops the container with its own signal and grace period.
+    /// Stops the container with its configured signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
         Ok(self.node.engine.stop(&container.id, None, None).await.map(drop)?)
     }
 
-    /// The error names the node, because it is read on others.
+    /// Builds an insufficient disk space error. Includes the hostname, because the error is displayed on other nodes.
     fn disk_space_error(&self, shortage: &InsufficientSpace) -> StepError {
         fatal(shortage.with_location(&format!("node {}", self.node.node_info.hostname())))
     }
@@ -333,7 +335,7 @@ impl ContainerController {
             attachments: self.attachments()?,
             private,
             needs_local: self.needs_local(),
-            // Until this task starts, its predecessor may have the ports.
+            // The previous task may hold the ports until this task starts.
             ports: if self.is_running() { self.requested_ports() } else { Vec::new() },
             proxied: self.proxied_ports(),
             stack: stack::namespace(self.task.service_annotations.as_ref()).to_owned(),
@@ -351,7 +353,7 @@ impl ContainerController {
         Ok(sandbox)
     }
 
-    /// Makes the requested ports of the host lead to the task.
+    /// Forwards the requested host ports to the task.
     async fn publish_ports(&self) -> Result<(), StepError> {
         let ports = self.requested_ports();
         if ports.is_empty() || !self.has_sandbox() {
@@ -385,14 +387,14 @@ impl ContainerController {
             .collect()
     }
 
-    /// Whether the task needs the node's local network, because it has no other or asks for `bridge`.
+    /// Returns whether the task needs the default bridge, because it has no other network or requests `bridge`.
     fn needs_local(&self) -> bool {
         (self.first_target() != "none" && self.networks().iter().all(|n| n.dynamic))
             || self.targets().any(|target| target == "bridge")
     }
 
-    /// Ports with the PROXY protocol: the task's own and the published one. The task does not learn to which node its client has
-    /// connected, so the address is this node's.
+    /// Returns the target port and published address of each PROXY protocol port. The node that accepted the connection
+    /// is unknown, so this node's address is used.
     fn proxied_ports(&self) -> Vec<(u16, SocketAddrV4)> {
         let node = self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);
         let ports = self.task.endpoint.as_ref().map(|e| e.ports.as_slice()).unwrap_or_default();
@@ -446,7 +448,7 @@ fn to_exit(status: &swarm_engine::ExitStatus) -> Exit {
     Exit { code: status.code, detail, node_restarted: status.node_restarted }
 }
 
-/// The task's container is known to whoever reads of the task, and its long name would hide the reason in tables.
+/// Omits the container name, which is implied by the task and would hide the reason in truncated table output.
 impl From<EngineError> for StepError {
     fn from(error: EngineError) -> Self {
         Self::Fatal(error.short_message())

@@ -1,25 +1,25 @@
-//! The interface between a task's actor and its container, so that tests of actors need no containers.
+//! Interface between a task's actor and its container, which allows actors to be tested without containers.
 //!
-//! Every method may be called again after a restart of the daemon, and must then find what was already done.
+//! Every method must be idempotent, because it may be called again after a daemon restart.
 
 use std::sync::Arc;
 
 use swarm_api::{ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, Task};
 use tokio::sync::watch;
 
-/// How a container ended.
+/// Exit status of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// The exit code; 128 plus the signal if the container was killed.
+    /// Exit code, or 128 plus the signal number if the container was killed.
     pub code: i32,
-    /// The reason beyond the code: `out of memory`, `unhealthy container`.
+    /// Additional reason, such as `out of memory` or `unhealthy container`.
     pub detail: Option<String>,
-    /// Whether the node was restarted before anybody saw the end, and so may have caused it.
+    /// Whether the node restarted before the exit was observed, and so may have caused it.
     pub node_restarted: bool,
 }
 
 impl std::fmt::Display for Exit {
-    /// The error of a task whose container ended so, in Docker's words.
+    /// Formats the exit as a task error, matching Docker's format.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "task: non-zero exit ({})", self.code)?;
         let restarted = self.node_restarted.then_some("the node was restarted");
@@ -27,55 +27,55 @@ impl std::fmt::Display for Exit {
     }
 }
 
-/// Why a step failed. The text becomes the task's error.
+/// Error from a task step. The message becomes the task's error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// Another try would fail too: the task ends, as REJECTED before its start and as FAILED after.
+    /// Permanent error. The task is marked REJECTED if it has not started, and FAILED otherwise.
     #[error("{0}")]
     Fatal(String),
-    /// The cause may pass by itself: the step is tried again.
+    /// Transient error. The step is retried.
     #[error("{0}")]
     Temporary(String),
 }
 
-/// The networks that the task's container must be in.
+/// Returns the networks that the task's container must be attached to.
 pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
     task.networks.iter().filter(|attachment| !attachment.detaching).cloned().collect()
 }
 
-/// Life of one task's container.
+/// Controls the lifecycle of a task's container.
 #[tonic::async_trait]
 pub trait Controller: Send + Sync + 'static {
-    /// Gets the image, makes the sandbox and creates the container.
+    /// Fetches the image and creates the sandbox and the container.
     async fn prepare(&self) -> Result<(), StepError>;
-    /// Starts the container. Returns when it is ready to serve: when it is healthy, if it has a health check.
+    /// Starts the container and waits until it is ready. A container with a health check is ready once healthy.
     async fn start(&self) -> Result<(), StepError>;
-    /// Waits for the container's end.
+    /// Waits for the container to exit.
     async fn wait(&self) -> Result<Exit, StepError>;
-    /// Takes over a container that an earlier daemon has made, and makes again what ended with that daemon.
+    /// Takes over a container created by a previous daemon and restores the state that was lost when that daemon exited.
     async fn resume(&self) -> Result<(), StepError>;
-    /// Attaches the running container to these networks, and detaches it from all others.
+    /// Attaches the running container to exactly these networks, detaching it from any other.
     async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError>;
-    /// Frees addresses, ports and names of an ended task. The container stays, for its log.
+    /// Releases the addresses, ports and DNS names of a terminated task. The container is retained for its logs.
     async fn release(&self) -> Result<(), StepError>;
-    /// Stops the container: signal, grace period, kill. No error if it never ran.
+    /// Sends the stop signal and kills the container after the grace period. Succeeds if the container never ran.
     async fn shutdown(&self) -> Result<(), StepError>;
     /// Removes the container and its sandbox.
     async fn remove(&self) -> Result<(), StepError>;
-    /// The status of the container, once there is one.
+    /// Returns the container status, or `None` if the container does not exist.
     async fn status(&self) -> Option<ContainerStatus>;
-    /// Ports of the host as they are bound.
+    /// Returns the currently bound host ports.
     async fn host_ports(&self) -> Vec<PortConfig>;
-    /// Messages about a slow preparation.
+    /// Subscribes to progress messages from a slow `prepare`.
     fn progress(&self) -> watch::Receiver<String> {
         watch::channel(String::new()).1
     }
 }
 
-/// Makes controllers, and knows the node.
+/// Creates controllers and describes the node.
 #[tonic::async_trait]
 pub trait Executor: Send + Sync + 'static {
     async fn describe(&self) -> NodeDescription;
-    /// The controller of `task`, whether or not its container exists already.
+    /// Returns a controller for `task`. The container may or may not exist yet.
     fn controller(&self, task: &Task) -> Arc<dyn Controller>;
 }

@@ -1,6 +1,7 @@
-//! Leases of singletons, which are services whose tasks never run twice. When the managers do not hear a node, they start its
-//! singletons elsewhere, so these must have ended here before. Each answer to a heartbeat renews a lease for all singletons of
-//! the node. The containers' shims get it, and end the containers when it expires, with or without a daemon.
+//! Leases for singletons, which are services that must never run a task twice concurrently. The managers reschedule the
+//! singletons of an unreachable node, so the old containers must have stopped by then. Each heartbeat response renews
+//! one lease for all singletons on the node. The lease is passed to the shims, which stop the containers when it
+//! expires, even if the daemon is not running.
 
 use std::time::Duration;
 
@@ -9,10 +10,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Label on containers that need a lease.
+/// Label of containers that require a lease.
 pub const LABEL: &str = "com.docker.swarm.singleton";
 
-/// The time until which singletons may run on this node; `None` before the first heartbeat.
+/// Expiration time of this node's singleton lease, or `None` before the first heartbeat.
 #[derive(Clone, Debug)]
 pub struct Lease(watch::Receiver<Option<Instant>>);
 
@@ -21,13 +22,13 @@ impl Lease {
         Self(expiry)
     }
 
-    /// The time that is left; `None` if the lease has expired.
+    /// Returns the remaining time, or `None` if the lease has expired.
     pub fn remaining(&self) -> Option<Duration> {
         let remaining = (*self.0.borrow())?.saturating_duration_since(Instant::now());
         (!remaining.is_zero()).then_some(remaining)
     }
 
-    /// Passes each renewal on to the shims, until cancelled.
+    /// Forwards each renewal to the shims until canceled.
     pub async fn run(mut self, engine: Engine, cancel: CancellationToken) {
         loop {
             tokio::select! {
@@ -36,7 +37,7 @@ impl Lease {
             }
             self.0.borrow_and_update();
             for container in engine.list().into_iter().filter(is_leased) {
-                // One whose shim hangs must not cost the others their lease.
+                // Renew concurrently, so that a hung shim does not cause other leases to expire.
                 tokio::spawn(self.clone().renew(engine.clone(), container));
             }
         }
@@ -47,7 +48,7 @@ impl Lease {
         if let Err(error) = engine.lease(&container.id, remaining).await {
             tracing::warn!(
                 container = %container.name, %error,
-                "could not renew the lease of a container"
+                "failed to renew container lease"
             );
         }
     }

@@ -1,5 +1,5 @@
-//! Statuses on their way to the managers. Only the newest of each task is kept. It is written to the ledger first, then sent in a
-//! batch, and again until the managers have accepted or refused it, even if a session ends in between.
+//! Queue of task statuses for the managers. Only the latest status of each task is kept. A status is written to the task
+//! store, then sent in a batch and retried across sessions until the managers accept or reject it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,32 +12,32 @@ use tokio::time::Instant;
 
 use crate::tasks::store::TaskStore;
 
-/// Most statuses in one call.
+/// Maximum number of statuses per call.
 const MAX_BATCH_LEN: usize = 2_000;
-/// Most bytes in one call, unless a single status has more: managers take messages of 8 MiB.
+/// Maximum batch size in bytes, unless a single status is larger. Managers accept messages of up to 8 MiB.
 const MAX_BATCH_BYTES: usize = 2 << 20;
 
-/// Refused statuses that are remembered: enough to show that something is wrong.
+/// Maximum number of rejected statuses retained for diagnostics.
 const MAX_REJECTED: usize = 100;
 
-/// Changes of state that are kept for a slow listener.
+/// Number of state changes buffered for a slow subscriber.
 const CHANGE_BUFFER_SIZE: usize = 1024;
 
-/// A task before and after a change of its state.
+/// A task before and after a state change.
 #[derive(Clone, Debug)]
 pub struct StatusChange {
     pub previous: Arc<Task>,
     pub current: Arc<Task>,
 }
 
-/// The pending statuses. Clones share them.
+/// Queue of pending task statuses. Clones share the queue.
 #[derive(Clone)]
 pub struct StatusQueue {
     shared: Arc<Shared>,
 }
 
-/// Statuses that are being sent. If this is dropped before it is settled, they are pending again: a session may end while it
-/// waits for an answer, and the managers would believe for ever that a task runs whose end nobody reports.
+/// Statuses in flight. Dropping a batch without completing it requeues them. Otherwise a session that closes during a
+/// call could lose a final status, and the managers would consider the task running indefinitely.
 pub struct Batch {
     reports: StatusQueue,
     updates: Vec<TaskStatusUpdate>,
@@ -48,7 +48,7 @@ impl Batch {
         &self.updates
     }
 
-    /// The managers have accepted all statuses except `refused`, which are not sent again.
+    /// Marks the batch as delivered. The statuses in `rejected` are recorded and not retried.
     pub fn complete(mut self, rejected: Vec<RejectedStatus>) {
         let mut problems = self.reports.shared.problems.lock();
         problems.failing = None;
@@ -56,7 +56,7 @@ impl Batch {
             problems.rejected.remove(&update.task_id);
         }
         for RejectedStatus { task_id, reason } in rejected {
-            tracing::warn!(task = %task_id, %reason, "the managers refused the status of a task");
+            tracing::warn!(task = %task_id, %reason, "managers rejected task status");
             problems.rejected.insert(task_id, reason);
         }
         while problems.rejected.len() > MAX_REJECTED {
@@ -74,7 +74,7 @@ impl Drop for Batch {
 }
 
 struct Shared {
-    /// All tasks of the node with their newest statuses.
+    /// All tasks on this node with their latest status.
     tasks: Mutex<BTreeMap<String, Arc<Task>>>,
     pending: Mutex<BTreeMap<String, TaskStatus>>,
     changes: broadcast::Sender<StatusChange>,
@@ -83,12 +83,12 @@ struct Shared {
     problems: Mutex<ReportProblems>,
 }
 
-/// Problems with the delivery of statuses.
+/// Status delivery failures.
 #[derive(Clone, Debug, Default)]
 pub struct ReportProblems {
-    /// The time since which every call has failed, and the reason of the last failure.
+    /// Start time of the current run of failed calls, and the most recent error.
     pub failing: Option<(Instant, String)>,
-    /// Tasks whose newest status the managers refused, with the reason.
+    /// Rejection reason by task ID, for tasks with a rejected latest status.
     pub rejected: BTreeMap<String, String>,
 }
 
@@ -107,30 +107,30 @@ impl StatusQueue {
         let current = Arc::new(Task { status: Some(status.clone()), ..task.clone() });
         let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
         if let Some(previous) = previous.filter(|previous| previous.state() != current.state()) {
-            // Mostly nobody listens.
+            // There are usually no subscribers.
             let _ = self.shared.changes.send(StatusChange { previous, current });
         }
         self.shared.pending.lock().insert(task.id.clone(), status);
         self.shared.wake.notify_one();
     }
 
-    /// The task is gone from this node.
+    /// Removes a task that no longer exists on this node.
     pub fn remove(&self, task_id: &str) {
         self.shared.store.remove(task_id);
         self.shared.tasks.lock().remove(task_id);
     }
 
-    /// The tasks of this node, each with its newest status.
+    /// Returns this node's tasks with their latest status.
     pub fn tasks(&self) -> Vec<Arc<Task>> {
         self.shared.tasks.lock().values().cloned().collect()
     }
 
-    /// All changes of state from now on.
+    /// Subscribes to task state changes.
     pub fn changes(&self) -> broadcast::Receiver<StatusChange> {
         self.shared.changes.subscribe()
     }
 
-    /// Waits until statuses are pending, and takes a batch of them.
+    /// Waits for pending statuses and returns the next batch.
     pub async fn take(&self) -> Batch {
         loop {
             let updates = self.next_batch();
@@ -145,14 +145,14 @@ impl StatusQueue {
         self.shared.problems.lock().clone()
     }
 
-    /// Notes that a call has failed.
+    /// Records a failed call.
     pub fn record_failure(&self, reason: &str) {
         let mut problems = self.shared.problems.lock();
         let since = problems.failing.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         problems.failing = Some((since, reason.to_owned()));
     }
 
-    /// Makes statuses pending again, except where a newer one has come meanwhile.
+    /// Requeues statuses that have not been superseded.
     fn requeue(&self, updates: Vec<TaskStatusUpdate>) {
         let mut pending = self.shared.pending.lock();
         for update in updates {
@@ -213,7 +213,7 @@ mod tests {
         reports.put(&Task { id: "long".into(), ..Task::default() }, long);
         reports.put(&Task { id: "sound".into(), ..Task::default() }, status(TaskState::Running));
         let batch = reports.take().await;
-        assert_eq!(batch.updates().len(), 2, "the long one does not keep the other back");
+        assert_eq!(batch.updates().len(), 2, "long status should not block the other status");
         let sent = batch.updates()[0].status.clone().unwrap();
         assert!(sent.encoded_len() < 4096 && sent.err.ends_with("x: too long"), "{}", sent.err);
         let written = store.tasks().unwrap();
@@ -250,8 +250,8 @@ mod tests {
         let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
         let task = Task { id: "t1".into(), ..Task::default() };
         reports.put(&task, status(TaskState::Accepted));
-        reports.record_failure("no answer");
-        assert_eq!(reports.problems().failing.unwrap().1, "no answer");
+        reports.record_failure("no response");
+        assert_eq!(reports.problems().failing.unwrap().1, "no response");
         let rejected = RejectedStatus { task_id: "t1".into(), reason: "too large".into() };
         reports.take().await.complete(vec![rejected]);
         assert!(reports.problems().failing.is_none());

@@ -1,25 +1,25 @@
-//! Decides on the next step of a task from its state and its desired state. Pure.
+//! Determines a task's next step from its current and desired states. Performs no I/O.
 
 use swarm_api::TaskState;
 
-/// What the task actor does next.
+/// Next action of the task actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Report that the node has the task.
+    /// Report that the node has accepted the task.
     Accept,
-    /// Get the image, and create network and container.
+    /// Fetch the image and create the sandbox and container.
     Prepare,
     /// Start the container.
     Start,
-    /// Wait for the end of the running container.
+    /// Wait for the running container to exit.
     Wait,
-    /// Stop the container, or do not start it.
+    /// Stop the container, or prevent it from starting.
     Shutdown,
     /// Wait for a change.
     Idle,
 }
 
-/// The step from `state` towards `desired`.
+/// Returns the next step from `state` toward `desired`.
 pub fn next(state: TaskState, desired: TaskState) -> Step {
     if state > TaskState::Running {
         return Step::Idle;
@@ -36,7 +36,7 @@ pub fn next(state: TaskState, desired: TaskState) -> Step {
     }
 }
 
-/// The state after a failure in `state`: a task that never started is rejected.
+/// Returns the state after a failure in `state`. A task that never started is rejected.
 pub fn failure_state(state: TaskState) -> TaskState {
     if state < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed }
 }

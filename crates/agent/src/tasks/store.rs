@@ -1,7 +1,7 @@
-//! The tasks of this node on its disk, so that a restarted daemon goes on with them while no manager answers. Each task has a
-//! file. Secrets are not in it.
+//! Persists this node's tasks, so that a restarted daemon can resume them while no manager is reachable. Each task is
+//! stored in its own file, without secrets.
 //!
-//! A thread writes the files, because tasks must not wait for the disk. Only the newest record of each task waits to be written.
+//! A background thread writes the files so that tasks never block on disk I/O. Only the latest record of each task is queued.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,10 +16,10 @@ use prost::Message;
 use swarm_api::{Task, TaskStatus};
 use swarm_disk::is_full;
 
-/// Pause after a write that found no room on the disk.
+/// Delay before retrying a write that failed because the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The records of tasks. Clones share them. Dropping the last one waits until everything is written.
+/// On-disk store of task records. Clones share the store. Dropping the last clone waits for pending writes.
 #[derive(Clone)]
 pub struct TaskStore {
     writer: Arc<Writer>,
@@ -43,7 +43,7 @@ struct Queue {
     closed: bool,
 }
 
-/// The newest change of each task's record, by id of the task.
+/// Latest pending change, by task ID.
 type Changes = BTreeMap<String, RecordChange>;
 
 enum RecordChange {
@@ -52,7 +52,7 @@ enum RecordChange {
 }
 
 impl TaskStore {
-    /// Opens the ledger in `dir`, which is made if it is missing.
+    /// Opens the store in `dir`, creating the directory if necessary.
     pub fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let shared = Arc::new(Shared {
@@ -62,30 +62,30 @@ impl TaskStore {
         });
         let worker = shared.clone();
         let thread =
-            thread::Builder::new().name("ledger".into()).spawn(move || worker.write_all())?;
+            thread::Builder::new().name("task-store".into()).spawn(move || worker.write_all())?;
         Ok(Self { writer: Arc::new(Writer { shared, thread: Some(thread) }) })
     }
 
-    /// Records a task with its newest status. Does not wait for the disk.
+    /// Queues a write of the task with its latest status.
     pub fn record(&self, task: &Task, status: &TaskStatus) {
         let entry = Task { status: Some(status.clone()), ..task.clone() };
         self.enqueue(&task.id, RecordChange::Write(entry.encode_to_vec()));
     }
 
-    /// Deletes the record of a task. Does not wait for the disk.
+    /// Queues the deletion of a task's record.
     pub fn remove(&self, task_id: &str) {
         self.enqueue(task_id, RecordChange::Delete);
     }
 
-    /// Reads all tasks with their last statuses. A damaged record is set aside, and the log names it: the managers then count its
-    /// task as lost. Blocks.
+    /// Reads all tasks with their last recorded status. A corrupt record is logged and renamed, and the managers then
+    /// treat its task as lost. Performs blocking I/O.
     pub fn tasks(&self) -> io::Result<Vec<Task>> {
         self.flush();
         let mut tasks = Vec::new();
         for entry in fs::read_dir(&self.writer.shared.dir)? {
             let entry = entry?;
             let path = entry.path();
-            // Reading anything but a file could block.
+            // Skip special files, which could block on read.
             if path.extension().is_none_or(|e| e != "task") || !entry.file_type()?.is_file() {
                 continue;
             }
@@ -94,9 +94,9 @@ impl TaskStore {
                 Err(error) => {
                     tracing::warn!(
                         path = %path.display(), %error,
-                        "could not read the record of a task"
+                        "failed to read task record"
                     );
-                    // After an error of the disk the record may still be whole.
+                    // The record may still be intact after other I/O errors.
                     if error.kind() == io::ErrorKind::InvalidData {
                         swarm_disk::rename(&path, &path.with_extension("damaged"))?;
                     }
@@ -106,7 +106,7 @@ impl TaskStore {
         Ok(tasks)
     }
 
-    /// Waits until everything so far is written.
+    /// Waits until all queued changes are written.
     fn flush(&self) {
         let shared = &self.writer.shared;
         let mut queue = shared.queue.lock();
@@ -143,10 +143,11 @@ impl Shared {
         }
     }
 
-    /// Puts back what found no room, and waits before the next attempt. A deletion ends the wait, because it makes room.
+    /// Requeues the changes that failed for lack of disk space and waits before the next attempt. A deletion interrupts
+    /// the wait, because it frees space.
     fn wait_for_space(&self, queue: &mut MutexGuard<'_, Queue>, remaining: Changes) {
         for (task_id, change) in remaining {
-            // A newer change of the same record may have come meanwhile.
+            // Do not overwrite a newer change to the same record.
             queue.changes.entry(task_id).or_insert(change);
         }
         let should_wait = |queue: &mut Queue| {
@@ -156,7 +157,7 @@ impl Shared {
         self.changed.wait_while_for(queue, should_wait, DISK_FULL_RETRY_DELAY);
     }
 
-    /// Returns the changes that found no room.
+    /// Writes the changes and returns any that failed for lack of disk space.
     fn write(&self, changes: Changes) -> Changes {
         let mut disk_full = None;
         let remaining =
@@ -166,8 +167,8 @@ impl Shared {
                     false
                 }
                 Err(error) => {
-                    // The task goes on, but the next daemon will not know of it.
-                    tracing::warn!(task = %task_id, %error, "could not write the record of a task");
+                    // The task keeps running, but the next daemon will have no record of it.
+                    tracing::warn!(task = %task_id, %error, "failed to write task record");
                     true
                 }
                 Ok(()) => true,
@@ -176,7 +177,7 @@ impl Shared {
             let (dir, tasks) = (self.dir.display(), remaining.len());
             tracing::warn!(
                 %dir, tasks, %error,
-                "could not write records of tasks: waiting for room on the disk"
+                "failed to write task records; waiting for disk space"
             );
         }
         remaining
@@ -194,7 +195,8 @@ impl Shared {
     }
 }
 
-/// Calls `write` for each change, and returns those for which it returns false. Deletions come first, because they make room.
+/// Calls `write` for each change and returns the changes for which it returned `false`. Deletions are applied first,
+/// because they free space.
 fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bool) -> Changes {
     let (deletions, writes): (Changes, Changes) =
         changes.into_iter().partition(|(_, change)| matches!(change, RecordChange::Delete));
@@ -202,18 +204,18 @@ fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bo
     all.filter(|(task_id, change)| !write(task_id, change)).collect()
 }
 
-/// Reads the task from its record, whose file is named after it.
+/// Reads a task record. The file name must match the task ID.
 fn read(path: &Path) -> io::Result<Task> {
     let mut task = Task::decode(fs::read(path)?.as_slice())?;
     let name_matches = path.file_stem().is_some_and(|name| name == task.id.as_str());
-    // A record that is cut off may still decode, without its last fields.
+    // A truncated record may still decode without its trailing fields.
     if !name_matches || task.status.is_none() {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "it is cut off, or belongs to another task",
+            "record is truncated or belongs to another task",
         ));
     }
-    // Daemons of earlier versions did not shorten texts.
+    // Earlier daemon versions did not truncate status messages.
     task.status.iter_mut().for_each(TaskStatus::truncate_messages);
     Ok(task)
 }
@@ -223,7 +225,7 @@ impl Drop for Writer {
         self.shared.queue.lock().closed = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
-            // The thread does not panic, and logs errors of the disk.
+            // The thread does not panic and logs its own I/O errors.
             let _ = thread.join();
         }
     }

@@ -1,5 +1,5 @@
-//! The actor of one task. It drives the task's controller step by step and reports each state. It lives until the task is no
-//! longer assigned to this node, and removes the container then. Restarts are the managers' decision.
+//! Task actor. Drives the task's controller through its states and reports each transition. When the task is unassigned
+//! from this node, the actor removes the container and exits. Restarts are handled by the managers.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,24 +13,24 @@ use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
 use crate::tasks::report::StatusQueue;
 use crate::tasks::step::{Step, failure_state, next};
 
-/// Pause after a temporary failure of a step.
+/// Delay before retrying a step after a transient failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// A task fails after so many temporary failures of a step, so that the managers can try it elsewhere.
+/// Maximum number of transient failures of a step, after which the task fails so that the managers can reschedule it.
 const MAX_RETRIES: u32 = 30;
 
-/// Message of a running task.
+/// Status message of a running task.
 const STARTED: &str = "started";
 
-/// What an actor must do.
+/// Command sent to a task actor.
 #[derive(Debug, Clone)]
 pub enum TaskCommand {
-    /// Bring the task to its desired state.
+    /// Drive the task to its desired state.
     Run(Box<Task>),
-    /// End the task and remove its container.
+    /// Stop the task and remove its container.
     Remove,
 }
 
-/// One task on this node.
+/// Actor that manages one task on this node.
 pub struct TaskActor {
     task: Task,
     status: TaskStatus,
@@ -40,20 +40,20 @@ pub struct TaskActor {
     cancel: CancellationToken,
     /// The networks that the container is attached to, or is being attached to.
     networks: Vec<NetworkAttachment>,
-    /// Whether the container is attached to all of `networks`, and to no others.
+    /// Whether the container is attached to exactly `networks`.
     is_attached: bool,
-    /// The controller's messages during a slow preparation.
+    /// Progress messages from the controller during preparation.
     progress: watch::Receiver<String>,
 }
 
-/// What may happen while a container runs.
+/// Event that occurs while the container is running.
 enum Event {
     Exited(Result<Exit, StepError>),
     Attached(Result<(), StepError>),
 }
 
 impl TaskActor {
-    /// The task goes on from the state in its status.
+    /// Creates an actor that resumes from the state in the task's status.
     pub fn new(
         task: Task,
         controller: Arc<dyn Controller>,
@@ -63,7 +63,7 @@ impl TaskActor {
     ) -> Self {
         let status = task.status.clone().unwrap_or_default();
         let networks = desired_networks(&task);
-        // An earlier daemon may have been interrupted while it attached the container to more networks.
+        // A previous daemon may have been interrupted while attaching additional networks.
         let is_attached =
             status.connected_networks.is_empty() && task.networks.iter().all(|n| !n.dynamic);
         let progress = controller.progress();
@@ -80,7 +80,8 @@ impl TaskActor {
         }
     }
 
-    /// Returns true when the task was removed, and false when the daemon stops, where the container goes on.
+    /// Runs the actor. Returns `true` if the task was removed, or `false` if the daemon is stopping, in which case the
+    /// container keeps running.
     pub async fn run(mut self) -> bool {
         self.resume().await;
         loop {
@@ -108,7 +109,7 @@ impl TaskActor {
         }
     }
 
-    /// Continues what a restart of the daemon has interrupted.
+    /// Restores the task after a daemon restart.
     async fn resume(&mut self) {
         let result = match self.status.state() {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
@@ -120,19 +121,19 @@ impl TaskActor {
         if let Err(error) = result {
             tracing::warn!(
                 task = %self.task.id, %error,
-                "could not continue a task after a restart"
+                "failed to resume task after restart"
             );
         }
     }
 
-    /// Whether the task or the daemon must end.
+    /// Returns whether the task or the daemon is stopping.
     fn should_stop(&mut self) -> bool {
         self.cancel.is_cancelled()
             || self.read_command()
             || self.task.desired_state() >= TaskState::Shutdown
     }
 
-    /// Takes over the newest order. Returns true if the task must be removed.
+    /// Applies the latest command. Returns `true` if the task must be removed.
     fn read_command(&mut self) -> bool {
         match &*self.commands.borrow_and_update() {
             TaskCommand::Run(task) => {
@@ -170,7 +171,7 @@ impl TaskActor {
         }
     }
 
-    /// Waits for the container's end. Meanwhile, attaches it to networks and detaches it, as ordered.
+    /// Waits for the container to exit, applying network attachment changes while it runs.
     async fn wait(&mut self) {
         let controller = self.controller.clone();
         let mut wait = std::pin::pin!(controller.wait());
@@ -204,14 +205,14 @@ impl TaskActor {
         }
     }
 
-    /// Whether the program has done what it was to do. Many end without an error when their node is shut down, but only a job is
-    /// meant to end.
+    /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
+    /// which is only a completion for jobs.
     fn has_finished(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
         exit.code == 0 && exit.detail.is_none() && (is_job || !exit.node_restarted)
     }
 
-    /// The networks that the container must be attached to; `None` if it is.
+    /// Returns the desired networks, or `None` if the container is already attached to them.
     fn networks_to_attach(&mut self) -> Option<Vec<NetworkAttachment>> {
         if self.networks_changed() {
             (self.networks, self.is_attached) = (desired_networks(&self.task), false);
@@ -230,14 +231,14 @@ impl TaskActor {
         self.reports.put(&self.task, self.status.clone());
     }
 
-    /// Whether the task runs and has been ordered into other networks.
+    /// Returns whether the task is running and its desired networks have changed.
     fn networks_changed(&self) -> bool {
         self.status.state() == TaskState::Running && self.networks != desired_networks(&self.task)
     }
 
     async fn shutdown(&mut self) {
         let (controller, cancel) = (self.controller.clone(), self.cancel.clone());
-        // A daemon that stops does not wait for grace periods: the next one continues the shutdown.
+        // A stopping daemon does not wait for the grace period. The next daemon completes the shutdown.
         match cancel.run_until_cancelled(controller.shutdown()).await {
             Some(Ok(())) => self.transition(TaskState::Shutdown, "shutdown").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
@@ -246,19 +247,19 @@ impl TaskActor {
     }
 
     async fn remove(&mut self) {
-        // What a failure leaves is removed when the daemon starts the next time.
+        // Leftovers from a failure are cleaned up at the next daemon start.
         if let Err(error) = self.controller.shutdown().await {
-            tracing::warn!(task = %self.task.id, %error, "could not stop the container of a task");
+            tracing::warn!(task = %self.task.id, %error, "failed to stop task container");
         }
         if let Err(error) = self.controller.remove().await {
             tracing::warn!(
                 task = %self.task.id, %error,
-                "could not remove the container of a task"
+                "failed to remove task container"
             );
         }
     }
 
-    /// Runs a step, and again after temporary errors. Returns `None` if an order interrupts it.
+    /// Runs a step, retrying transient errors. Returns `None` if a command interrupts it.
     async fn attempt<T, F>(&mut self, step: impl Fn() -> F) -> Option<Result<T, StepError>>
     where
         F: Future<Output = Result<T, StepError>>,
@@ -275,7 +276,7 @@ impl TaskActor {
         Some(Err(StepError::Fatal(self.status.message.clone())))
     }
 
-    /// The result of `future`; `None` if an order asks for something else or the daemon stops.
+    /// Awaits `future`. Returns `None` if a command supersedes it or the daemon stops.
     async fn unless_interrupted<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
         let cancel = self.cancel.clone();
         tokio::pin!(future);
@@ -293,7 +294,7 @@ impl TaskActor {
                     let removed = changed.is_err() || self.read_command();
                     let is_stopping = removed || self.task.desired_state() >= TaskState::Shutdown;
                     if is_stopping || self.networks_changed() {
-                        // The main loop must see the order too.
+                        // The main loop must also observe the command.
                         self.commands.mark_changed();
                         return None;
                     }
@@ -302,7 +303,7 @@ impl TaskActor {
         }
     }
 
-    /// Reports why the present state lasts.
+    /// Updates the status message without changing the state.
     async fn set_message(&mut self, message: &str) {
         if self.status.message != message {
             self.status.message = message.to_owned();
@@ -332,7 +333,7 @@ impl TaskActor {
         {
             tracing::warn!(
                 task = %self.task.id, %error,
-                "could not free the network of an ended task"
+                "failed to release networks of terminated task"
             );
         }
         self.reports.put(&self.task, self.status.clone());
@@ -347,8 +348,8 @@ async fn start_once(controller: Arc<dyn Controller>) -> Result<(), StepError> {
     controller.start().await
 }
 
-/// Attaches the container to `networks`. Returns after a pause if that fails, so that it can be tried again at once, and never if
-/// there is nothing to attach.
+/// Attaches the container to `networks`. Sleeps before returning an error, so that the caller can retry immediately.
+/// Never returns if `networks` is `None`.
 async fn attach(
     controller: &dyn Controller,
     networks: Option<Vec<NetworkAttachment>>,

@@ -1,5 +1,5 @@
-//! Keeps one actor for each assigned task: starts actors for new tasks, tells the others what has changed, and has them remove
-//! tasks that are no longer assigned. After a restart of the daemon, the tasks in the ledger go on before any manager answers.
+//! Maintains one actor per assigned task: spawns actors for new tasks, forwards updates, and removes tasks that are no
+//! longer assigned. After a daemon restart, stored tasks resume without waiting for a manager.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,7 +16,7 @@ use crate::tasks::report::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::task::{TaskActor, TaskCommand};
 
-/// The task actors of this node.
+/// Supervises the task actors of this node.
 pub struct Worker {
     executor: Arc<dyn Executor>,
     reports: StatusQueue,
@@ -25,15 +25,15 @@ pub struct Worker {
     cancel: CancellationToken,
 }
 
-/// An actor that has ended.
+/// Result of an actor that has exited.
 struct ActorExit {
     task_id: String,
-    /// Whether its task was removed. Else the daemon stops.
+    /// Whether the task was removed. If `false`, the daemon is stopping.
     removed: bool,
 }
 
 impl Worker {
-    /// Starts actors for the tasks in `ledger`.
+    /// Starts actors for the tasks in `store`.
     pub fn restore(
         executor: Arc<dyn Executor>,
         store: &TaskStore,
@@ -44,17 +44,17 @@ impl Worker {
         let mut worker =
             Self { executor, reports, commands: HashMap::new(), actors: JoinSet::new(), cancel };
         for task in tasks {
-            // The managers may not have got the last status.
+            // The managers may not have received the last status.
             worker.reports.put(&task, task.status.clone().unwrap_or_default());
             worker.spawn(task);
         }
         Ok(worker)
     }
 
-    /// Follows the assignments until cancelled, then waits for the actors. Containers go on.
+    /// Applies assignments until canceled, then waits for the actors to exit. Containers keep running.
     pub async fn run(mut self, mut assignments: watch::Receiver<Option<Arc<Assignments>>>) {
         loop {
-            // Until the first assignments arrive, the tasks of the ledger go on as they were.
+            // Stored tasks keep running unchanged until the first assignments arrive.
             if let Some(set) = assignments.borrow_and_update().clone() {
                 self.sync(&set);
             }
@@ -107,13 +107,13 @@ impl Worker {
                     self.reports.remove(&task_id);
                 }
             }
-            // An actor that panicked leaves its task in an unknown state: the daemon must end too.
+            // Propagate the panic to stop the daemon, because the task is in an unknown state.
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }
 }
 
-/// Replaces the order if the task differs in anything that an actor follows. Returns whether it did.
+/// Updates the command if the task's desired state or networks have changed. Returns whether it was updated.
 fn update(command: &mut TaskCommand, task: &Task) -> bool {
     match command {
         TaskCommand::Run(current)

@@ -1,4 +1,4 @@
-//! What the whole host uses, as the kernel tells it (proc_stat(5), proc_meminfo(5)).
+//! Host-wide resource usage, as reported by the kernel. See proc_stat(5) and proc_meminfo(5).
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,41 +6,41 @@ use std::time::Duration;
 use swarm_disk::DiskSpace;
 use swarm_engine::read_traffic;
 
-/// The kernel counts CPU time in hundredths of a second.
+/// Milliseconds per clock tick. The kernel reports CPU time in hundredths of a second.
 const TICK_MS: u64 = 10;
-/// Places in the line of all CPUs, of time in which they worked for this host: for users, nice ones and the kernel, and for
-/// interrupts. The others are idle, or the CPU had been given to another virtual machine.
+/// Indexes of the busy fields in the aggregate `cpu` line: user, nice, system, irq and softirq. The remaining fields are
+/// idle time or time stolen by the hypervisor.
 const BUSY_FIELDS: [usize; 5] = [0, 1, 2, 5, 6];
-/// Beginnings of names of interfaces that lead to containers of this host. What comes through them has come in before, or never
+/// Name prefixes of host-internal interfaces. Their traffic is either already counted on another interface or never
 /// leaves the host.
 const INTERNAL_PREFIXES: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virbr", "vx", "cni"];
 
-/// What a host has used so far, or uses now.
+/// Cumulative and current resource usage of a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostUsage {
-    /// Time that CPUs were busy, all together.
+    /// Total busy time of all CPUs.
     pub cpu: Duration,
-    /// Bytes in use that the kernel cannot take back at will.
+    /// Memory in use that the kernel cannot reclaim, in bytes.
     pub memory: u64,
     pub memory_total: u64,
-    /// Bytes from other hosts.
+    /// Bytes received from other hosts.
     pub received: u64,
-    /// Bytes to other hosts.
+    /// Bytes sent to other hosts.
     pub sent: u64,
-    /// Bytes in use of the disk that was asked about.
+    /// Used space on the sampled filesystem, in bytes.
     pub disk: u64,
     pub disk_total: u64,
 }
 
 impl HostUsage {
-    /// Looks at the host, and at the disk that `folder` is on. Blocks.
+    /// Reads the usage of the host and of the filesystem that contains `dir`. Performs blocking I/O.
     pub fn read(dir: &Path) -> Self {
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
         let meminfo = text("/proc/meminfo");
         let memory_total = meminfo_bytes(&meminfo, "MemTotal:");
         let space = DiskSpace::measure(dir).ok();
         let disk_total = space.as_ref().map_or(0, |space| space.total);
-        // The first thread is in the host's network, whatever others are in.
+        // The main thread is always in the host network namespace.
         let interfaces = read_traffic(std::process::id().cast_signed());
         let external = interfaces.iter().filter(|(name, _)| is_external(name));
         let (received, sent) = external.fold((0, 0), |(received, sent), (_, traffic)| {
@@ -58,7 +58,7 @@ impl HostUsage {
     }
 }
 
-/// `cpu  10 0 20 1000 …` is the first line.
+/// Parses the busy time from the first line of `/proc/stat`, such as `cpu  10 0 20 1000 …`.
 fn parse_busy_time(stat: &str) -> Duration {
     let line = stat.lines().next().unwrap_or_default();
     let ticks: Vec<u64> =
@@ -67,7 +67,7 @@ fn parse_busy_time(stat: &str) -> Duration {
     Duration::from_millis(busy.saturating_mul(TICK_MS))
 }
 
-/// `MemTotal:  1024 kB` in bytes.
+/// Parses a field such as `MemTotal:  1024 kB` and returns its value in bytes.
 fn meminfo_bytes(meminfo: &str, name: &str) -> u64 {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());

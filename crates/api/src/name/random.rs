@@ -1,4 +1,4 @@
-//! Names for services that were given none: `keen_lovelace_x4k2`.
+//! Random names for unnamed services, such as `keen_lovelace_x4k2`.
 
 const ADJECTIVES: [&str; 16] = [
     "brave", "bright", "calm", "clever", "eager", "fond", "gentle", "happy", "keen", "kind",
@@ -8,16 +8,16 @@ const SURNAMES: [&str; 16] = [
     "babbage", "bohr", "curie", "darwin", "euler", "faraday", "franklin", "gauss", "hopper",
     "kepler", "lovelace", "meitner", "newton", "noether", "pasteur", "turing",
 ];
-/// Characters that keep two such names apart.
+/// Length of the random suffix that prevents collisions.
 const SUFFIX_LEN: usize = 4;
 
-/// A random name.
+/// Generates a random name.
 pub fn random() -> String {
     from_id(&crate::id::random_id())
 }
 
 fn from_id(id: &str) -> String {
-    // The last characters of an id are its most random ones.
+    // The trailing characters of an ID have the most entropy.
     let digits: Vec<usize> = id.bytes().rev().map(usize::from).collect();
     let pick = |i: usize| digits.get(i).copied().unwrap_or(0) + 7 * digits.get(i + 1).unwrap_or(&0);
     let suffix = id.get(id.len().saturating_sub(SUFFIX_LEN)..).unwrap_or(id);

@@ -1,10 +1,10 @@
-//! Questions about clients.
+//! Accessors and permission checks for API clients.
 
 use crate::generated::{Annotations, ApiClient, ClientRole};
 use crate::stack;
 
 impl ClientRole {
-    /// The role as users write it.
+    /// Returns the user-facing role name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -15,7 +15,8 @@ impl ClientRole {
 }
 
 impl ApiClient {
-    /// Whether it may change what belongs to this stack, or to none if the name is empty. A viewer changes nothing.
+    /// Returns whether the client may modify objects in `stack`. An empty name selects objects outside any stack. Always
+    /// false for viewers.
     pub fn may_change(&self, stack: &str) -> bool {
         match self.role() {
             ClientRole::Admin => true,
@@ -33,13 +34,13 @@ impl ApiClient {
             && (!is_system || self.role() == ClientRole::Admin)
     }
 
-    /// What it may change, in words.
+    /// Describes the client's permissions, as a phrase that follows "may" in error messages.
     pub fn describe_permissions(&self) -> String {
         match (self.role(), self.stacks.as_slice()) {
-            (ClientRole::Viewer, _) => "only look".to_owned(),
+            (ClientRole::Viewer, _) => "only read".to_owned(),
             (_, []) => "change the services of all stacks".to_owned(),
             (_, [stack]) => format!("only change stack {stack}"),
-            (_, stacks) => format!("only change the stacks {}", stacks.join(", ")),
+            (_, stacks) => format!("only change stacks {}", stacks.join(", ")),
         }
     }
 }

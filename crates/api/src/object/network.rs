@@ -1,48 +1,48 @@
-//! Questions about networks.
+//! Accessors for networks.
 
 use crate::driver::Driver;
 use crate::generated::{Network, NetworkSpec};
 use crate::name;
 use crate::object::{Stored, annotation_name};
 
-/// Bytes that VXLAN over IPv4 adds to a packet.
+/// Per-packet overhead of VXLAN over IPv4, in bytes.
 const VXLAN_OVERHEAD: u32 = 50;
-/// Bytes that WireGuard over IPv4 adds to an encrypted packet, besides those of VXLAN.
+/// Additional per-packet overhead of WireGuard over IPv4, in bytes.
 const WIREGUARD_OVERHEAD: u32 = 60;
 
-/// Digits of the id of a network that one node has for itself. Ids of the cluster are shorter.
+/// Length of the ID of a node-local network. Cluster network IDs are shorter.
 const LOCAL_ID_LEN: usize = 64;
 
 impl Network {
-    /// Name in the spec. A removed network keeps it for its last tasks.
+    /// Returns the name from the spec, even if the network is pending deletion.
     pub fn spec_name(&self) -> &str {
         annotation_name(self.spec.as_ref().and_then(|spec| spec.annotations.as_ref()))
     }
 
-    /// Its driver.
+    /// Returns the network driver.
     pub fn driver(&self) -> Driver {
         Driver::from_spec(self.spec.as_ref())
     }
 
-    /// Whether it is the ingress network, which carries published ports.
+    /// Returns whether this is the ingress network, which carries traffic for published ports.
     pub fn is_ingress(&self) -> bool {
         self.spec.as_ref().is_some_and(|s| s.ingress)
     }
 
-    /// Docker's scope: `swarm`, or `local` for networks that each node has of its own.
+    /// Returns the Docker network scope: `swarm`, or `local` for node-local networks.
     pub fn scope(&self) -> &'static str {
         let is_local = self.id.len() == LOCAL_ID_LEN || name::is_node_network(self.name());
         if is_local { "local" } else { "swarm" }
     }
 
-    /// Whether its traffic between nodes is encrypted.
+    /// Returns whether traffic between nodes is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.spec.as_ref().is_none_or(NetworkSpec::is_encrypted)
     }
 }
 
 impl NetworkSpec {
-    /// Name of the encapsulation between nodes, and the bytes that it adds to each packet.
+    /// Returns the name of the encapsulation used between nodes and its per-packet overhead in bytes.
     pub fn encapsulation(&self) -> (&'static str, u32) {
         if self.is_encrypted() {
             ("VXLAN in WireGuard", VXLAN_OVERHEAD + WIREGUARD_OVERHEAD)
@@ -51,7 +51,7 @@ impl NetworkSpec {
         }
     }
 
-    /// Whether traffic between nodes is encrypted, which is the default.
+    /// Returns whether traffic between nodes is encrypted. Overlay networks are encrypted by default.
     pub fn is_encrypted(&self) -> bool {
         let is_overlay = Driver::from_spec(Some(self)) == Driver::Overlay;
         is_overlay && self.driver_opts.get("encrypted").is_none_or(|value| value != "false")

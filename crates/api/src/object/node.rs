@@ -1,4 +1,4 @@
-//! Questions about nodes.
+//! Accessors for nodes.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,7 +6,7 @@ use crate::generated::disk_pressure::Level;
 use crate::generated::{DiskPressure, Node, NodeAvailability, NodeRole, NodeState, Protocol};
 
 impl Node {
-    /// The ports that programs of its host have, as far as it has told.
+    /// Returns the ports that the node reported as in use by host processes.
     pub fn host_process_ports(&self, protocol: Protocol) -> &[u32] {
         match (&self.description, protocol) {
             (Some(description), Protocol::Tcp) => &description.host_ports,
@@ -15,7 +15,7 @@ impl Node {
         }
     }
 
-    /// Hostname as the node reported it; its id before the first report.
+    /// Returns the reported hostname, or the node ID if none has been reported.
     pub fn hostname(&self) -> &str {
         match &self.description {
             Some(d) if !d.hostname.is_empty() => &d.hostname,
@@ -23,7 +23,7 @@ impl Node {
         }
     }
 
-    /// Whether another node had the same hostname first, so that the name means that node.
+    /// Returns whether another node registered the same hostname first. The hostname then resolves to that node.
     pub fn has_hostname_conflict(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.hostname_conflict)
     }
@@ -33,8 +33,8 @@ impl Node {
         !self.join_hostname.is_empty() && !self.join_hostname.eq_ignore_ascii_case(self.hostname())
     }
 
-    /// Returns the hostname if others may rely on it: the node joined with it, and no other node had it first. A node can
-    /// report any hostname later.
+    /// Returns the hostname if it can be trusted: the node joined with it and no other node had it first. A node can
+    /// report any hostname after joining.
     pub fn verified_hostname(&self) -> Option<&str> {
         (!self.is_renamed() && !self.has_hostname_conflict()).then(|| self.hostname())
     }
@@ -48,37 +48,37 @@ impl Node {
         }
     }
 
-    /// Last known state; unknown before the node first registered.
+    /// Returns the last known state, which is unknown until the node first registers.
     pub fn state(&self) -> NodeState {
         self.status.as_ref().map_or(NodeState::NodeUnknown, |s| s.state())
     }
 
-    /// Whether it is down. Nothing is known of its tasks then.
+    /// Returns whether the node is down, in which case the state of its tasks is unknown.
     pub fn is_down(&self) -> bool {
         self.state() == NodeState::NodeDown
     }
 
-    /// Whether it is registered and sends heartbeats.
+    /// Returns whether the node is registered and sending heartbeats.
     pub fn is_ready(&self) -> bool {
         self.state() == NodeState::NodeReady
     }
 
-    /// Availability as set by a user: active, paused or drained.
+    /// Returns the configured availability: active, pause or drain.
     pub fn availability(&self) -> NodeAvailability {
         self.spec.as_ref().map_or(NodeAvailability::Active, |spec| spec.availability())
     }
 
-    /// Whether it is ready and takes new tasks.
+    /// Returns whether the node is ready and accepts new tasks.
     pub fn is_available(&self) -> bool {
         self.is_ready() && self.availability() == NodeAvailability::Active
     }
 
-    /// The role that a user has set; `role` follows when that is safe.
+    /// Returns the configured role. `role` is reconciled to it when the change is safe.
     pub fn desired_role(&self) -> NodeRole {
         self.spec.as_ref().map_or(NodeRole::Worker, |spec| spec.desired_role())
     }
 
-    /// Whether this is one of the addresses that it reported.
+    /// Returns whether `ip` is the node's listen address or data path address.
     pub fn has_address(&self, ip: IpAddr) -> bool {
         self.description.as_ref().is_some_and(|description| {
             let listen_ip = description.listen_addr.parse::<SocketAddr>().map(|addr| addr.ip());
@@ -86,7 +86,7 @@ impl Node {
         })
     }
 
-    /// The disk that is too full for new tasks or images, if there is one.
+    /// Returns the disk status if the disk is too full for new tasks or images.
     pub fn full_disk(&self) -> Option<&DiskPressure> {
         let disk = self.status.as_ref()?.disk.as_ref()?;
         (disk.level() == Level::Full).then_some(disk)

@@ -1,4 +1,4 @@
-//! Questions about services and their specs, so that all code gets the same answer.
+//! Accessors for services and service specs.
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
@@ -9,17 +9,17 @@ use crate::object::{Stored, annotation_name};
 use crate::port;
 
 impl ServiceSpec {
-    /// The service's name; empty if it has none yet.
+    /// Returns the service name, or an empty string if it is unset.
     pub fn name(&self) -> &str {
         annotation_name(self.annotations.as_ref())
     }
 
-    /// The mode; one replica where none is given.
+    /// Returns the service mode, defaulting to one replica.
     pub fn mode(&self) -> Mode {
         self.mode.unwrap_or(Mode::Replicated(ReplicatedMode { replicas: 1 }))
     }
 
-    /// The mode as filters and messages name it.
+    /// Returns the mode name used in filters and messages.
     pub fn mode_name(&self) -> &'static str {
         match self.mode() {
             Mode::Replicated(_) => "replicated",
@@ -29,69 +29,69 @@ impl ServiceSpec {
         }
     }
 
-    /// Whether its tasks run to their end.
+    /// Returns whether the service is a job, meaning that its tasks run to completion.
     pub fn is_job(&self) -> bool {
         matches!(self.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
     }
 
-    /// Whether each node that suits has one task, or one task of each run.
+    /// Returns whether the service is a global service or global job, with one task per eligible node.
     pub fn is_global(&self) -> bool {
         matches!(self.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
     }
 
-    /// Spec of its containers.
+    /// Returns the container spec.
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.task.as_ref()?.container.as_ref()
     }
 
-    /// The networks that its tasks are attached to, the predefined ones among them.
+    /// Returns the network attachments of the tasks, including predefined networks.
     pub fn networks(&self) -> &[NetworkAttachmentConfig] {
         self.task.as_ref().map_or(&[], |task| &task.networks)
     }
 
-    /// The ports in its spec.
+    /// Returns the ports in the endpoint spec.
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
 }
 
 impl Service {
-    /// Name in the spec.
+    /// Returns the name from the spec.
     pub fn spec_name(&self) -> &str {
         self.name()
     }
 
-    /// Spec of its tasks.
+    /// Returns the task spec.
     pub fn task_spec(&self) -> Option<&TaskSpec> {
         self.spec.as_ref()?.task.as_ref()
     }
 
-    /// The mode; one replica where none is given.
+    /// Returns the service mode, defaulting to one replica.
     pub fn mode(&self) -> Mode {
         self.spec.as_ref().map_or_else(|| ServiceSpec::default().mode(), ServiceSpec::mode)
     }
 
-    /// The mode as filters and messages name it.
+    /// Returns the mode name used in filters and messages.
     pub fn mode_name(&self) -> &'static str {
         self.spec.as_ref().map_or("replicated", ServiceSpec::mode_name)
     }
 
-    /// Whether its tasks run to their end.
+    /// Returns whether the service is a job, meaning that its tasks run to completion.
     pub fn is_job(&self) -> bool {
         self.spec.as_ref().is_some_and(ServiceSpec::is_job)
     }
 
-    /// Whether each node that suits has one task, or one task of each run.
+    /// Returns whether the service is a global service or global job, with one task per eligible node.
     pub fn is_global(&self) -> bool {
         self.spec.as_ref().is_some_and(ServiceSpec::is_global)
     }
 
-    /// Its priority for the scheduler; 0 by default.
+    /// Returns the scheduling priority. The default is 0.
     pub fn priority(&self) -> i32 {
         self.spec.as_ref().map_or(0, |spec| spec.priority)
     }
 
-    /// How many replicas it is to have; `None` for jobs and where that depends on the nodes.
+    /// Returns the desired replica count, or `None` for jobs and global services.
     pub fn replicas(&self) -> Option<u64> {
         match self.mode() {
             Mode::Replicated(mode) => Some(mode.replicas),
@@ -99,18 +99,18 @@ impl Service {
         }
     }
 
-    /// The networks that its tasks are attached to, the predefined ones among them.
+    /// Returns the network attachments of the tasks, including predefined networks.
     pub fn networks(&self) -> &[NetworkAttachmentConfig] {
         self.spec.as_ref().map_or(&[], ServiceSpec::networks)
     }
 
-    /// The ports that it asks for.
+    /// Returns the ports requested in the spec.
     pub fn ports(&self) -> &[PortConfig] {
         self.spec.as_ref().map_or(&[], ServiceSpec::ports)
     }
 
-    /// The ports that other services cannot use: those in its spec, and those that were allocated for it. Ports that it had
-    /// before and no longer asks for are free.
+    /// Returns the ports that are unavailable to other services: the ports in the spec and the dynamic ports allocated
+    /// for it. Allocations that the spec no longer requests are excluded.
     pub fn reserved_ports(&self) -> impl Iterator<Item = &PortConfig> {
         let allocated = self.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         let is_requested = move |port: &&PortConfig| {
@@ -120,38 +120,38 @@ impl Service {
         self.ports().iter().chain(allocated.filter(is_requested))
     }
 
-    /// Whether it publishes a port on every node.
+    /// Returns whether the service publishes a port in ingress mode.
     pub fn has_ingress_ports(&self) -> bool {
         self.ports().iter().any(PortConfig::is_ingress)
     }
 
-    /// The schedule, if it is a scheduled job.
+    /// Returns the schedule if the service is a scheduled job.
     pub fn schedule(&self) -> Option<&Schedule> {
         self.spec.as_ref()?.schedule.as_ref()
     }
 
-    /// The newest run of a job, which is the present one if the job has no schedule.
+    /// Returns the most recent run of a job. For a job without a schedule, this is the current run.
     pub fn latest_run(&self) -> Option<&JobRun> {
         self.job_status.as_ref()?.runs.last()
     }
 
-    /// State of its last update or rollback.
+    /// Returns the state of the last update or rollback.
     pub fn update_state(&self) -> UpdateState {
         self.update_status.as_ref().map_or(UpdateState::UpdateNone, |status| status.state())
     }
 
-    /// Whether an update or rollback is unfinished. Tasks of the former spec may still exist, and be restarted.
+    /// Returns whether an update or rollback is incomplete. Tasks with the previous spec may still exist and be restarted.
     pub fn is_updating(&self) -> bool {
         use UpdateState::{RollbackCompleted, UpdateCompleted, UpdateNone};
         !matches!(self.update_state(), UpdateNone | UpdateCompleted | RollbackCompleted)
     }
 
-    /// Whether an update or rollback is paused and needs a user to continue it.
+    /// Returns whether an update or rollback is paused and requires user intervention.
     pub fn is_update_paused(&self) -> bool {
         matches!(self.update_state(), UpdateState::UpdatePaused | UpdateState::RollbackPaused)
     }
 
-    /// Settings of the update or rollback that is under way.
+    /// Returns the rollback config during a rollback, and the update config otherwise.
     pub fn update_config(&self) -> Option<&UpdateConfig> {
         let spec = self.spec.as_ref()?;
         match self.update_state() {

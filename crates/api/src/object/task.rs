@@ -1,46 +1,46 @@
-//! Questions about tasks.
+//! Accessors for tasks.
 
 use crate::generated::{ContainerSpec, Task, TaskState, TaskStatus};
 use crate::object::annotation_name;
 use crate::sanitize;
 
 impl Task {
-    /// State as the agent reports it, or the manager before assignment.
+    /// Returns the observed state, as reported by the agent or set by the manager before assignment.
     pub fn state(&self) -> TaskState {
         self.status.as_ref().map_or(TaskState::New, |s| s.state())
     }
 
-    /// Whether its desired state is to run, or to complete.
+    /// Returns whether the task should run, meaning that its desired state precedes `Shutdown`.
     pub fn should_run(&self) -> bool {
         self.desired_state() < TaskState::Shutdown
     }
 
-    /// Whether it has ended. Such a task never runs again.
+    /// Returns whether the task is in a terminal state. A terminated task never runs again.
     pub fn is_terminal(&self) -> bool {
         self.state() > TaskState::Running
     }
 
-    /// Whether it is assigned to a node that has not reported its end.
+    /// Returns whether the task is assigned to a node and has not been reported as terminated.
     pub fn is_on_node(&self) -> bool {
         (TaskState::Assigned..=TaskState::Running).contains(&self.state())
     }
 
-    /// Whether it is a job's task that completed successfully. Such a task is never replaced.
+    /// Returns whether this is a job task that completed successfully. Such a task is never replaced.
     pub fn has_finished_job(&self) -> bool {
         self.state() == TaskState::Complete && self.desired_state() == TaskState::Complete
     }
 
-    /// Spec of its container.
+    /// Returns the container spec.
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.spec.as_ref()?.container.as_ref()
     }
 
-    /// The name that its service had when the task was made.
+    /// Returns the service name at the time the task was created.
     pub fn service_name(&self) -> &str {
         annotation_name(self.service_annotations.as_ref())
     }
 
-    /// `service.slot`, or `service.nodeid` for a global service: what tables show.
+    /// Returns the display name: `service.slot`, or `service.nodeid` for a global service.
     pub fn slot_name(&self) -> String {
         let service = self.service_name();
         match self.slot {
@@ -49,15 +49,15 @@ impl Task {
         }
     }
 
-    /// `service.slot.taskid`: its container's name, and its name in DNS.
+    /// Returns `service.slot.taskid`, which is the task's container name and DNS name.
     pub fn full_name(&self) -> String {
         format!("{}.{}", self.slot_name(), self.id)
     }
 }
 
 impl TaskStatus {
-    /// Shortens the messages in it. Their text may come from an image, a container or a registry, and every manager stores
-    /// them for every task.
+    /// Truncates the message and error. Their text can originate from an image, container or registry, and every manager
+    /// stores it for every task.
     pub fn truncate_messages(&mut self) {
         sanitize::truncate_middle(&mut self.message, sanitize::MAX_MESSAGE_LEN);
         sanitize::truncate_middle(&mut self.err, sanitize::MAX_MESSAGE_LEN);

@@ -3,11 +3,11 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::rpc;
 
-/// Words in the names of fields that may hold what must not be shown.
+/// Substrings of field names that indicate sensitive data.
 const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
-/// Fields that sound like secrets and are none: ids, addresses, names, public certificates, what users' programs print.
+/// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
 const NON_SECRET_FIELDS: [&str; 12] = [
     "BlobChunk.data",
     "InitRequest.data_path_addr",
@@ -17,8 +17,8 @@ const NON_SECRET_FIELDS: [&str; 12] = [
     "PeerAssignment.data_path_addr",
     "RemoveSecretRequest.secret",
     "SecretReference.secret_id",
-    // Sealed.
-    "SnapshotPiece.data",
+    // Encrypted.
+    "SnapshotChunk.data",
     "SecretReference.secret_name",
     "UpdateSecretRequest.secret_id",
     "GetSecretRequest.secret",
@@ -26,7 +26,7 @@ const NON_SECRET_FIELDS: [&str; 12] = [
 
 const SENTINEL: &str = "hunter2-hunter2";
 
-/// The `Debug` outputs of messages that hold [`MARK`] where their secrets are, and the names of those fields.
+/// Sets each field to [`SENTINEL`] and returns the field names with the `Debug` output of their messages.
 macro_rules! debug_outputs {
     ($($message:ident.$field:ident),* $(,)?) => {
         [$((
@@ -36,7 +36,7 @@ macro_rules! debug_outputs {
     };
 }
 
-#[expect(clippy::needless_update, reason = "some of the messages hold nothing else")]
+#[expect(clippy::needless_update, reason = "some messages have only one field")]
 fn redacted_fields() -> Vec<(&'static str, String)> {
     debug_outputs![
         SecretSpec.data,
@@ -94,6 +94,6 @@ fn sensitive_fields_are_redacted_or_allow_listed() {
     }
     assert!(
         unclassified.is_empty(),
-        "hide these in `redact`, or name them harmless: {unclassified:?}"
+        "redact these fields or add them to NON_SECRET_FIELDS: {unclassified:?}"
     );
 }

@@ -18,7 +18,7 @@ enum Value<'a> {
     Text(&'a str),
     Bool(bool),
     Labels(&'a BTreeMap<String, String>),
-    /// A key that is not in its map.
+    /// A missing map key.
     None,
 }
 
@@ -40,7 +40,7 @@ pub struct Evaluation<'a, 'v> {
 }
 
 impl<'a, 'v: 'a> Evaluation<'a, 'v> {
-    /// Appends the output of `pieces` to `out`.
+    /// Appends the output of `segments` to `out`.
     pub fn render(&self, segments: &'a [Segment], out: &mut String) -> Result<(), TemplateError> {
         for segment in segments {
             match segment {
@@ -54,7 +54,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         Ok(())
     }
 
-    /// Returns the first branch whose condition is true.
+    /// Returns the first branch with a true condition.
     fn select_branch(
         &self,
         branches: &'a [(Option<Expression>, Vec<Segment>)],
@@ -119,7 +119,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         })
     }
 
-    /// Returns whether the first value equals one of the others.
+    /// Returns whether the first value equals any of the remaining values.
     fn equals_any(&self, values: &[Value<'a>]) -> Result<bool, TemplateError> {
         let Some((first, rest)) = values.split_first() else { return Ok(false) };
         let first = self.text(*first)?;
@@ -134,7 +134,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
     fn resolve(&self, source: Source, key: &str) -> Result<&'a str, TemplateError> {
         let kind = match ((self.lookup)(source, key), source) {
             (Some(data), _) => {
-                // Validation reads all of it.
+                // UTF-8 validation reads the entire value.
                 self.expander.charge(data.len())?;
                 return std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8);
             }

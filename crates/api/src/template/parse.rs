@@ -1,18 +1,18 @@
-//! Parses a template. Names are checked here, so a template that parses can always be filled in.
+//! Template parser. Field and function names are validated here instead of during evaluation.
 
 use super::TemplateError;
 use super::syntax::{Expression, FIELDS, Function, Segment, Template};
 
-/// Deepest nesting of conditions and parentheses, which bounds the recursion.
+/// Maximum nesting depth of conditions and parentheses, which bounds the recursion.
 const MAX_DEPTH: usize = 32;
 /// Maximum tokens in one placeholder, which limits the arguments of a function.
 const MAX_ACTION_TOKENS: usize = 256;
 /// Maximum tokens in one template, which limits the size of its syntax tree.
 const MAX_TOKENS: usize = 50_000;
-/// Characters of a placeholder that a message shows.
+/// Maximum number of placeholder characters included in an error message.
 const MAX_EXCERPT_LEN: usize = 80;
 
-/// An `{{if}}` whose `{{end}}` has not come yet: its finished branches, and the condition of the present one.
+/// An unterminated `{{if}}`, with its completed branches and the condition of the current branch.
 struct OpenConditional {
     outer: Vec<Segment>,
     branches: Vec<(Option<Expression>, Vec<Segment>)>,
@@ -79,7 +79,7 @@ impl Parser {
         match keyword {
             "if" => {
                 if self.open.len() >= MAX_DEPTH {
-                    return Err(TemplateError::Unbalanced("too many {{if}} within each other"));
+                    return Err(TemplateError::Unbalanced("{{if}} is nested too deeply"));
                 }
                 let condition = Some(self.expression(rest, action)?);
                 let outer = std::mem::take(&mut self.segments);
@@ -130,7 +130,7 @@ impl Parser {
         Err(TemplateError::TooComplex { scope, max })
     }
 
-    /// `whole` is the placeholder that a message shows.
+    /// Parses an expression. `action` is the enclosing placeholder, used in error messages.
     fn expression(&mut self, text: &str, action: &str) -> Result<Expression, TemplateError> {
         let unknown = || TemplateError::Unknown(excerpt(action));
         let tokens = tokenize(text).ok_or_else(unknown)?;
@@ -153,7 +153,7 @@ pub fn excerpt(action: &str) -> String {
     action.lines().next().unwrap_or_default().chars().take(MAX_EXCERPT_LEN).collect()
 }
 
-/// Position of the `}}` that closes a placeholder; quoted texts are skipped.
+/// Returns the position of the `}}` that closes a placeholder, skipping string literals.
 fn find_action_end(text: &str) -> Option<usize> {
     let mut pos = 0;
     while let Some(index) = text[pos..].find(['"', '`', '}']) {
@@ -167,7 +167,7 @@ fn find_action_end(text: &str) -> Option<usize> {
     None
 }
 
-/// The quoted text at the beginning of `text`, and the length of its quotation.
+/// Parses the string literal at the start of `text`. Returns its value and its length in the source.
 fn parse_quoted(text: &str) -> Option<(String, usize)> {
     if let Some(raw) = text.strip_prefix('`') {
         let end = raw.find('`')?;
@@ -233,7 +233,7 @@ struct ExpressionParser {
 }
 
 impl ExpressionParser {
-    /// `a | b` is `b a`.
+    /// Parses a pipeline. `a | b` is equivalent to `b a`.
     fn pipeline(&mut self, depth: usize) -> Option<Expression> {
         let mut value = self.command(depth, None)?;
         let mut pipes = 0;
@@ -247,7 +247,7 @@ impl ExpressionParser {
         Some(value)
     }
 
-    /// A value alone, or a function with its arguments; `last` is its last one.
+    /// Parses an operand or a function call. `last` is the piped-in final argument.
     fn command(&mut self, depth: usize, last: Option<Expression>) -> Option<Expression> {
         let function = match self.tokens.peek()? {
             Token::Ident(ident) => Function::parse(ident, self.is_file),

@@ -2,25 +2,25 @@
 
 use super::Source;
 
-/// A template, ready to be filled in.
+/// A parsed template.
 #[derive(Debug)]
 pub struct Template {
     pub segments: Vec<Segment>,
 }
 
-/// A part of a template.
+/// A segment of a template.
 #[derive(Debug)]
 pub enum Segment {
     Text(String),
     Value(Expression),
-    /// The first branch whose condition holds.
+    /// A conditional. The first branch with a true condition is rendered.
     Conditional(Vec<(Option<Expression>, Vec<Segment>)>),
 }
 
-/// What a placeholder says.
+/// An expression inside a placeholder.
 #[derive(Debug)]
 pub enum Expression {
-    /// A quoted text, or a number.
+    /// A string or number literal.
     Text(String),
     /// `.Task.Slot`
     Field(&'static str),
@@ -31,7 +31,7 @@ pub enum Expression {
 }
 
 impl Template {
-    /// The text with an `x` for whatever is filled in.
+    /// Returns the literal text, with `x` in place of each substituted value.
     pub fn mask_placeholders(&self) -> String {
         let mask = |segment: &Segment| match segment {
             Segment::Text(text) | Segment::Value(Expression::Text(text)) => text.clone(),
@@ -41,7 +41,7 @@ impl Template {
     }
 }
 
-/// All fields that a placeholder can name.
+/// Fields available to placeholders.
 pub const FIELDS: [&str; 10] = [
     ".Service.ID",
     ".Service.Name",
@@ -55,7 +55,7 @@ pub const FIELDS: [&str; 10] = [
     ".Node.Platform.Architecture",
 ];
 
-/// Functions of templates.
+/// Built-in template functions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Function {
     Index,
@@ -68,7 +68,7 @@ pub enum Function {
 }
 
 impl Function {
-    /// The function of that name; some are for files only.
+    /// Parses a function name. Lookup functions are available only if `is_file` is true.
     pub fn parse(name: &str, is_file: bool) -> Option<Self> {
         Some(match name {
             "index" => Self::Index,
@@ -84,7 +84,7 @@ impl Function {
         })
     }
 
-    /// Whether it can have this number of arguments.
+    /// Returns whether the function accepts this number of arguments.
     pub fn accepts_arity(self, arguments: usize) -> bool {
         match self {
             Self::Index | Self::NotEqual => arguments == 2,

@@ -34,7 +34,7 @@ impl<B> RequestBody<B> {
         Self { inner, admitted, deadline, prefix: Vec::new(), missing: 0, reserved: 0 }
     }
 
-    /// Reserves the announced length of each message: the decoder allocates it as soon as it sees the prefix.
+    /// Reserves the declared length of each message, because the decoder allocates it as soon as it reads the prefix.
     fn count_grpc(&mut self, mut data: &[u8]) -> Result<(), Exceeded> {
         let mut largest = None;
         while !data.is_empty() {

@@ -13,7 +13,7 @@ use super::{Admitted, BoxError, Protocol};
 use crate::account::Reservation;
 use crate::exceeded::Exceeded;
 
-/// Most bytes passed to the connection at a time. The rest is kept and counted here.
+/// Maximum number of bytes passed to the connection at a time. The remainder is buffered and counted here.
 const MAX_CHUNK_SIZE: usize = 16 << 10;
 
 /// The body that is sent to the caller.

@@ -4,7 +4,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A folder to build with some files, and an image with `/app` and a link to it.
+/// Creates a build context with a few files, and an image with `/app` and symlinks to it.
 fn trees() -> (TempDir, Tree, Tree) {
     let dir = tempfile::tempdir().unwrap();
     let (context, image) = (dir.path().join("context"), dir.path().join("image"));
@@ -24,7 +24,7 @@ fn trees() -> (TempDir, Tree, Tree) {
     (dir, context, image)
 }
 
-/// The names in the layer that an instruction makes.
+/// Returns the entry names in the layer produced by an instruction.
 fn names(line: &str) -> Result<Vec<String>> {
     let (_dir, context, image) = trees();
     let step = swarm_dockerfile::parse_trigger(line, 1)?;
@@ -95,7 +95,7 @@ fn extracted_archive_replaces_existing_entries() {
     let names: Vec<&str> = actual.iter().map(|(name, _)| name.as_str()).collect();
     let expected = "deep deep/three.md new new/deep new/deep/three.md new/two two";
     assert_eq!(names.join(" "), expected);
-    // The archive says nothing of the folder that it is unpacked to.
+    // The archive has no entry for the destination directory.
     assert!(actual.iter().all(|(name, is_new)| *is_new == (name == "new")), "{actual:?}");
 }
 

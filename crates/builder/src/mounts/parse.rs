@@ -1,4 +1,4 @@
-//! The text of `RUN --mount`.
+//! Parser for the `RUN_DURATION --mount` option.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -9,13 +9,13 @@ pub enum Kind {
     Ssh,
 }
 
-/// Whether several builds may use a cache at once.
+/// Concurrency mode of a cache mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sharing {
     Shared,
-    /// Each one has its own.
+    /// Concurrent builds use separate directories.
     Private,
-    /// One waits for the other.
+    /// Concurrent builds wait for each other.
     Locked,
 }
 
@@ -33,12 +33,12 @@ pub struct MountSpec {
     pub mode: Option<u32>,
     pub owner: (u32, u32),
     pub size: Option<u64>,
-    /// The variable that has a secret instead of a file.
+    /// Environment variable that receives the secret instead of a file.
     pub env: Option<String>,
 }
 
 impl MountSpec {
-    /// Reads `type=cache,target=/x,…`.
+    /// Parses a specification such as `type=cache,target=/x`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut spec = Self {
             kind: parse_kind(text)?,
@@ -62,7 +62,7 @@ impl MountSpec {
         spec.finalize()
     }
 
-    /// The id of the ssh agent.
+    /// Returns the SSH agent ID.
     pub fn agent_id(&self) -> &str {
         self.id.as_deref().unwrap_or("default")
     }
@@ -107,20 +107,20 @@ impl MountSpec {
         Ok(())
     }
 
-    /// Adds what follows from the rest.
+    /// Applies defaults and checks the required fields.
     fn finalize(mut self) -> Result<Self, String> {
         if self.kind == Kind::Secret {
             if self.id.is_none() {
                 self.id = self.target.rsplit('/').next().map(str::to_owned);
             }
             let id = self.id.clone().filter(|id| !id.is_empty());
-            let id = id.ok_or("a mount of type secret needs an id or a target")?;
+            let id = id.ok_or("secret mount requires an id or a target")?;
             if self.target.is_empty() {
                 self.target = format!("/run/secrets/{id}");
             }
         }
         match self.target.is_empty() && self.kind != Kind::Ssh {
-            true => Err("a mount needs a target".to_owned()),
+            true => Err("mount requires a target".to_owned()),
             false => Ok(self),
         }
     }
@@ -138,7 +138,7 @@ fn parse_kind(text: &str) -> Result<Kind, String> {
     }
 }
 
-/// Bytes, as `512m`.
+/// Parses a size such as `512m` into bytes.
 fn parse_size(text: &str) -> Result<u64, String> {
     let lower = text.to_ascii_lowercase();
     let unit = lower.trim_end_matches('b').trim_end_matches('i');
@@ -174,8 +174,8 @@ mod tests {
         for (text, expected) in [
             ("type=volume,target=/x", "\"volume\""),
             ("type=cache,target=/x,from=y", "'from'"),
-            ("type=cache", "needs a target"),
-            ("type=secret", "needs an id"),
+            ("type=cache", "requires a target"),
+            ("type=secret", "requires an id"),
             ("type=cache,target=/x,sharing=all", "\"all\""),
         ] {
             let error = MountSpec::parse(text).unwrap_err();

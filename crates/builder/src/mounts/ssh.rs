@@ -1,4 +1,4 @@
-//! A socket in the container at which the client's ssh agent answers.
+//! Forwards a socket in the container to the client's SSH agent.
 
 use std::fs::{File, Permissions};
 use std::os::fd::AsRawFd;
@@ -13,17 +13,16 @@ use super::{Mounts, bind};
 use crate::error::{BuildError, Result};
 use crate::stage::Stage;
 
-/// The name of the socket in its folder on the host.
+/// File name of the socket on the host.
 const SOCKET: &str = "agent";
-/// Programs of a command that speak with the agent at a time. Others wait.
+/// Maximum concurrent agent connections per command. Additional connections wait.
 const MAX_CONNECTIONS: usize = 16;
-/// The variable by which programs find an agent.
 const AUTH_SOCK_VAR: &str = "SSH_AUTH_SOCK";
-/// Who may use the socket, unless the Dockerfile says so.
+/// Default socket mode.
 const DEFAULT_MODE: u32 = 0o600;
 
 impl Stage {
-    /// Opens the socket. It is answered until the mounts are dropped.
+    /// Creates the agent socket and serves it until the mounts are dropped.
     pub(super) fn add_ssh_agent(
         &self,
         spec: &MountSpec,
@@ -32,8 +31,8 @@ impl Stage {
     ) -> Result<()> {
         let dir = self.session.images().create_temp_dir()?;
         let path = dir.path().join(SOCKET);
-        let context = || "open a socket for an ssh agent";
-        // The kernel takes short paths of sockets only.
+        let context = || "create SSH agent socket";
+        // Bind through a directory descriptor, because socket paths are limited in length.
         let dir_fd = File::open(dir.path()).map_err(BuildError::io(context()))?;
         let short_path = format!("/proc/self/fd/{}/{SOCKET}", dir_fd.as_raw_fd());
         let listener = UnixListener::bind(short_path).map_err(BuildError::io(context()))?;

@@ -1,4 +1,4 @@
-//! Attributes of files in messages: kinds and permissions have the bits that Go gives them.
+//! Wire encoding of file attributes. Types and permissions use the bits of Go's `os.FileMode`.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -7,7 +7,7 @@ use swarm_engine::image::Node;
 
 use crate::proto::Stat;
 
-/// What a file is.
+/// File type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -18,7 +18,7 @@ pub enum Kind {
     Device,
 }
 
-/// The bits of kinds. A character device has those of a device, and its own.
+/// Go's file type bits. A character device has both the device bit and [`CHAR_DEVICE`].
 const TYPE_BITS: [(u32, Kind); 5] = [
     (1 << 31, Kind::Dir),
     (1 << 27, Kind::Link),
@@ -27,22 +27,22 @@ const TYPE_BITS: [(u32, Kind); 5] = [
     (1 << 24, Kind::Socket),
 ];
 const CHAR_DEVICE: u32 = 1 << 21;
-/// Bits beyond the nine of permissions: Go's, and the kernel's.
+/// Setuid, setgid and sticky bits, as pairs of Go and Unix values.
 const SPECIAL_BITS: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 const PERMISSIONS: u32 = 0o777;
 
-/// What a message says that a file is.
+/// Returns the file type of a Go file mode.
 pub fn kind(mode: u32) -> Kind {
     TYPE_BITS.into_iter().find(|(bit, _)| mode & bit != 0).map_or(Kind::File, |(_, kind)| kind)
 }
 
-/// The kernel's permission bits of those in a message.
+/// Converts a Go file mode to Unix permission bits.
 pub fn permissions(mode: u32) -> u32 {
     let special = SPECIAL_BITS.into_iter().filter(|(go_bit, _)| mode & go_bit != 0);
     special.fold(mode & PERMISSIONS, |bits, (_, unix_bit)| bits | unix_bit)
 }
 
-/// What a message says of a file of an image. Only links have a target.
+/// Builds the `Stat` message for an image file. `target` is only set for symlinks.
 pub fn to_stat(node: &Node, path: &Path, target: Option<&Path>) -> Stat {
     let meta = &node.meta;
     let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -62,7 +62,7 @@ pub fn to_stat(node: &Node, path: &Path, target: Option<&Path>) -> Stat {
     }
 }
 
-/// The bits in a message for those of the kernel.
+/// Converts a Unix file mode to a Go file mode.
 fn to_go_mode(mode: u32) -> u32 {
     let kind = match mode & 0o170_000 {
         0o040_000 => 1 << 31,

@@ -1,4 +1,4 @@
-//! Asks a session for a folder of the client's machine.
+//! Fetches a directory from the client over a session.
 
 use std::sync::Arc;
 
@@ -14,30 +14,30 @@ use crate::error::{BuildkitError, ReceiveError, Result};
 use crate::proto::Packet;
 use crate::session::Session;
 
-/// Packets that wait for the disk, or for the client. Most have up to 32 KiB.
+/// Capacity of the packet queues in each direction. Most packets are at most 32 KiB.
 const PACKET_QUEUE_SIZE: usize = 128;
-/// So many bytes are written between two looks at the room on the disk.
+/// Number of bytes written between disk space checks.
 const DISK_CHECK_INTERVAL: u64 = 64 << 20;
 
-/// A folder that the client offers, or a part of it.
+/// Selects a client directory and the files to fetch from it.
 #[derive(Debug, Default)]
 pub struct FetchOptions<'a> {
-    /// The name under which it is offered.
+    /// Name under which the client exposes the directory.
     pub name: &'a str,
-    /// The only paths that are wanted, with what links there lead to. None stand for all.
+    /// Paths to include, along with their symlink targets. If empty, all paths are included.
     pub include: Vec<String>,
-    /// Patterns of what is left out.
+    /// Patterns to exclude.
     pub exclude: Vec<String>,
 }
 
-/// A folder as it has come.
+/// A fetched directory.
 pub struct FetchResult {
     pub dir: Arc<TempDir>,
-    /// Bytes of the files whose content was sent.
+    /// Bytes of file content transferred.
     pub received: u64,
 }
 
-/// Gets a folder. Files that are the same in `before` are not sent again.
+/// Fetches a directory. Files that are unchanged from `previous` are not transferred again.
 pub async fn fetch(
     session: &Session,
     options: &FetchOptions<'_>,
@@ -53,7 +53,7 @@ pub async fn fetch(
     let writer = tokio::task::spawn_blocking(move || write(&images, previous, receiver, &replies));
     while let Some(packet) = packets.message().await? {
         if sender.send(packet).await.is_err() {
-            // It says why below.
+            // The writer has failed; its error is returned below.
             break;
         }
     }
@@ -61,7 +61,7 @@ pub async fn fetch(
     writer.await.map_err(|_| BuildkitError::Interrupted)?
 }
 
-/// Writes what comes. Blocks.
+/// Writes incoming packets to a new directory. Performs blocking I/O.
 fn write(
     images: &ImageStore,
     previous: Option<Arc<TempDir>>,
@@ -93,7 +93,8 @@ impl FetchOptions<'_> {
     }
 }
 
-/// Adds texts by a name. If one of them cannot be in a header, all are written as in an address, and the client is told so.
+/// Appends `values` to the header `name`. If any value is not valid in a header, all are percent-encoded and
+/// `<name>-encoded` is set.
 fn append_metadata(metadata: &mut MetadataMap, name: &'static str, values: &[String]) {
     let is_plain = |text: &String| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     let is_encoded = !values.iter().all(is_plain);
@@ -102,7 +103,7 @@ fn append_metadata(metadata: &mut MetadataMap, name: &'static str, values: &[Str
             true => utf8_percent_encode(text, NON_ALPHANUMERIC).to_string(),
             false => text.clone(),
         };
-        // Now every letter may be in a header.
+        // The value now contains only valid header characters.
         if let Ok(value) = AsciiMetadataValue::try_from(text) {
             metadata.append(name, value);
         }

@@ -1,5 +1,5 @@
-//! Writes a folder that a client sends. Its paths may be hostile: each name is checked, and every folder on the way to a file was
-//! made here and now, so no link leads out.
+//! Writes a directory sent by a client. Paths are untrusted: every name is validated, and every parent directory is
+//! created by the receiver, so symlinks cannot escape the root.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File, OpenOptions};
@@ -14,39 +14,40 @@ use super::attributes::{Kind, kind, permissions};
 use crate::error::ReceiveError;
 use crate::proto::{Packet, PacketType, Stat};
 
-/// Files that are asked for at a time. With more than some hundred, clients wait until the first are read, maybe for ever.
+/// Maximum number of outstanding file requests. With more than a few hundred, clients block until earlier responses are
+/// read, which can deadlock.
 const MAX_PENDING_REQUESTS: usize = 64;
-/// Most files of a folder.
+/// Maximum number of files per transfer.
 const MAX_FILES: u32 = 2_000_000;
-/// The kernel's limits on a path and on a name in it.
+/// Kernel limits on the length of a path and of a file name, in bytes.
 const MAX_PATH: usize = 4095;
 const MAX_NAME: usize = 255;
-/// What a program may do more than its user. Images keep it.
+/// Extended attribute for file capabilities, which images preserve.
 const CAPABILITY: &str = "security.capability";
 
-/// A folder that is being received. Everything here blocks.
+/// Receives a directory. All methods perform blocking I/O.
 pub struct Receiver {
     root: PathBuf,
-    /// The folder as it was the last time.
+    /// The directory from the previous transfer.
     previous: Tree,
-    /// Where the last file was looked for there.
+    /// The most recent parent directory looked up in `previous`.
     cached_parent: Option<(PathBuf, Option<Node>)>,
-    /// The number of the next file.
+    /// Index of the next file.
     next_id: u32,
     dirs: BTreeSet<PathBuf>,
     queued: VecDeque<(u32, Stat)>,
     open: BTreeMap<u32, (File, Stat)>,
-    /// Second names of files, and the times of folders: both are written last.
+    /// Hard links and directory timestamps, which are applied last.
     links: Vec<(PathBuf, PathBuf)>,
     times: Vec<(PathBuf, i64)>,
     listing_complete: bool,
     is_done: bool,
-    /// Bytes of content that have come.
+    /// Bytes of file content received.
     pub received: u64,
 }
 
 impl Receiver {
-    /// Writes into an empty folder that nobody else writes to. Files that are the same in `before` are taken from there.
+    /// Creates a receiver for an empty directory with no other writers. Unchanged files are linked from `previous`.
     pub fn new(root: &Path, previous: Tree) -> Self {
         Self {
             root: root.to_owned(),
@@ -64,12 +65,12 @@ impl Receiver {
         }
     }
 
-    /// Whether the client has nothing more to say.
+    /// Returns whether the transfer is complete.
     pub fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// Takes a packet, and gives the answers to it.
+    /// Handles a packet and returns the replies.
     pub fn handle(&mut self, packet: Packet) -> Result<Vec<Packet>, ReceiveError> {
         match (packet.r#type(), packet.stat) {
             (PacketType::PacketStat, Some(stat)) => self.handle_stat(stat)?,
@@ -93,14 +94,14 @@ impl Receiver {
         }
         if self.listing_complete && self.open.is_empty() && !self.is_done {
             self.finish()?;
-            // Only once.
+            // Send the final packet only once.
             self.listing_complete = false;
             replies.push(new_packet(PacketType::PacketFin, 0));
         }
         Ok(replies)
     }
 
-    /// Notes a file that the client has.
+    /// Handles an entry of the client's file listing.
     fn handle_stat(&mut self, mut stat: Stat) -> Result<(), ReceiveError> {
         let id = self.next_id;
         self.next_id += 1;
@@ -108,7 +109,7 @@ impl Receiver {
             return Err(ReceiveError::TooManyFiles(MAX_FILES));
         }
         let path = validate_path(&stat.path)?;
-        // What is written later finds it by the checked path.
+        // Later writes must use the validated path.
         stat.path = path.to_string_lossy().into_owned();
         let dest = self.root.join(&path);
         if kind(stat.mode) == Kind::Dir {
@@ -122,7 +123,7 @@ impl Receiver {
                 let target = validate_path(&stat.linkname)?;
                 let parent = target.parent().filter(|parent| *parent != Path::new(""));
                 if parent.is_some_and(|parent| !self.dirs.contains(parent)) {
-                    let reason = "it is said to be the same as a file that there is not";
+                    let reason = "hard link target does not exist";
                     return Err(ReceiveError::UnsafePath { path: stat.path, reason });
                 }
                 self.links.push((self.root.join(target), dest));
@@ -144,23 +145,23 @@ impl Receiver {
                 rustix::fs::mknodat(CWD, &dest, FileType::Fifo, mode, 0)
                     .map_err(|error| write_error(&dest)(error.into()))
             }
-            // It means nothing without the program that listens on it.
+            // Skip sockets, which are useless without their listener.
             Kind::Socket => Ok(()),
             Kind::Dir | Kind::Device => Err(ReceiveError::UnsafePath {
                 path: stat.path,
-                reason: "no build may have devices",
+                reason: "device files are not allowed in a build context",
             }),
         }
     }
 
-    /// Makes a folder and those above it.
+    /// Creates a directory and its parents.
     fn create_dirs(&mut self, path: &Path) -> Result<(), ReceiveError> {
         let ancestors: Vec<&Path> =
             path.ancestors().filter(|path| *path != Path::new("")).collect();
         for path in ancestors.into_iter().rev() {
             if !self.dirs.contains(path) {
                 let dest = self.root.join(path);
-                // What else the client has sent by this name is no folder.
+                // Fails if the client has already sent a non-directory with this name.
                 fs::create_dir(&dest).map_err(write_error(&dest))?;
                 self.dirs.insert(path.to_owned());
             }
@@ -168,7 +169,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// The place of the same file as it was received before.
+    /// Returns the path of the file in the previous transfer, if it is unchanged.
     fn find_unchanged(&mut self, path: &Path, stat: &Stat) -> Option<PathBuf> {
         let (parent, name) = (path.parent()?, path.file_name()?);
         if self.cached_parent.as_ref().is_none_or(|(cached, _)| cached != parent) {
@@ -187,7 +188,7 @@ impl Receiver {
         is_same.then(|| node.host_path().to_owned())
     }
 
-    /// Writes a piece of a file. An empty one ends it.
+    /// Writes a chunk of a file. An empty chunk marks the end of the file.
     fn handle_data(&mut self, id: u32, handle_data: &[u8]) -> Result<(), ReceiveError> {
         let (file, stat) = self.open.get_mut(&id).ok_or(ReceiveError::UnexpectedPacket)?;
         if !handle_data.is_empty() {
@@ -209,25 +210,25 @@ impl Receiver {
         for (target, link) in self.links.drain(..) {
             fs::hard_link(&target, &link).map_err(write_error(&link))?;
         }
-        // Each new file changes its folder's time.
+        // Set directory times last, because creating a file updates them.
         self.times.drain(..).rev().try_for_each(|(path, time)| set_mtime(&path, time))
     }
 }
 
 const NANOS: i64 = 1_000_000_000;
 
-/// A path below the folder. All else is refused.
+/// Validates that a path is relative and confined to the root.
 fn validate_path(text: &str) -> Result<PathBuf, ReceiveError> {
     let reject = |reason| Err(ReceiveError::UnsafePath { path: text.to_owned(), reason });
     let path = Path::new(text);
     if text.is_empty() || text.len() > MAX_PATH || text.contains('\0') {
-        return reject("this is no path");
+        return reject("path is empty, too long or contains a NUL byte");
     }
     for part in path.components() {
         match part {
             Component::Normal(name) if name.len() <= MAX_NAME => {}
-            Component::Normal(_) => return reject("a name in it is too long"),
-            _ => return reject("it leads out of the folder"),
+            Component::Normal(_) => return reject("file name is too long"),
+            _ => return reject("path escapes the directory"),
         }
     }
     Ok(path.components().collect())
@@ -238,7 +239,7 @@ fn set_mode(dest: &Path, mode: u32) -> Result<(), ReceiveError> {
     fs::set_permissions(dest, permissions).map_err(write_error(dest))
 }
 
-/// Sets the time of a file, folder or link, in nanoseconds since 1970.
+/// Sets the timestamps of a file, directory or symlink. `time` is in nanoseconds since the Unix epoch.
 fn set_mtime(dest: &Path, time: i64) -> Result<(), ReceiveError> {
     let time = Timespec { tv_sec: time.div_euclid(NANOS), tv_nsec: time.rem_euclid(NANOS) };
     let times = Timestamps { last_access: time, last_modification: time };

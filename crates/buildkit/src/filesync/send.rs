@@ -1,4 +1,4 @@
-//! Gives images to the client: their files one by one into a folder or as an archive, or the images themselves as an archive.
+//! Sends build results to the client as a directory, a tar archive of the filesystem, or an image archive.
 
 use std::path::{Path, PathBuf};
 
@@ -17,21 +17,21 @@ use crate::error::{BuildkitError, Result};
 use crate::proto::{Packet, PacketType, Stat, filesync};
 use crate::session::Session;
 
-/// Packets that wait for the client.
+/// Capacity of the outgoing packet queue.
 const PACKET_QUEUE_SIZE: usize = 128;
-/// Bytes of a file in a packet.
+/// File data per packet in bytes.
 const CHUNK_SIZE: usize = 32 << 10;
-/// Bytes of an archive that wait for the client.
+/// Buffer size for archives in bytes.
 const PIPE_BUFFER_SIZE: usize = 1 << 20;
-/// Says which of the client's outputs is meant.
+/// Metadata key that selects the client's exporter.
 const EXPORTER_ID_KEY: &str = "buildkit-attachable-exporter-id";
 
-/// A file with its path in the folder.
+/// A file and its path in the output directory.
 type PathEntry = (PathBuf, Node);
-/// A file as the client hears of it.
+/// A file and its wire attributes.
 type StatEntry = (Stat, Node);
 
-/// Writes the files into the folder that is the client's output with this number.
+/// Sends the files to the client's directory exporter with index `output`.
 pub async fn send_files(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
     let parts = BuildResult::files(results).await?;
     let files = tokio::task::spawn_blocking(move || list(&parts)).await;
@@ -56,7 +56,7 @@ pub async fn send_files(session: &Session, results: &[BuildResult], output: usiz
                 PacketType::PacketReq => {
                     send_file(sender.as_ref().ok_or_else(disconnected)?, &files, packet.id).await?;
                 }
-                // The client waits for the end of what it hears, and ends the call then.
+                // The client completes the call after the outgoing stream is closed.
                 PacketType::PacketFin => {
                     let last = sender.take().ok_or_else(disconnected)?;
                     let r#type = PacketType::PacketFin.into();
@@ -74,13 +74,12 @@ pub async fn send_files(session: &Session, results: &[BuildResult], output: usiz
     tokio::try_join!(send_stats, serve_requests).map(drop)
 }
 
-/// Writes the files as an archive into the client's output with this number.
+/// Sends the files as a tar archive to the exporter with index `output`.
 pub async fn send_archive(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
     send(session, output, |pipe| BuildResult::write_tar(results, pipe)).await
 }
 
-/// Writes the images with these names as an archive into the client's output with this number. Gives the digest of their
-/// manifest or index.
+/// Sends an image archive with the specified names to the exporter with index `output`. Returns the manifest or index digest.
 pub async fn send_images(
     session: &Session,
     results: &[BuildResult],
@@ -90,7 +89,7 @@ pub async fn send_images(
     send(session, output, |pipe| BuildResult::export(results, names, pipe)).await
 }
 
-/// Sends what `write` writes.
+/// Streams the output of `write` to the client.
 async fn send<T, F>(
     session: &Session,
     output: usize,
@@ -118,7 +117,7 @@ fn exporter_request<T>(content: T, output: usize) -> Request<T> {
     request
 }
 
-/// All files, each folder before what is in it, in the order that clients want. Blocks.
+/// Lists all files in the order that clients expect, with directories before their contents. Performs blocking I/O.
 fn list(parts: &[PlatformTree]) -> Result<Vec<StatEntry>> {
     let mut files = Vec::new();
     for (dir, tree) in parts {
@@ -143,19 +142,19 @@ fn add(files: &mut Vec<StatEntry>, mut stack: Vec<PathEntry>) -> Result<()> {
     Ok(())
 }
 
-/// What is in a folder, the last one first.
+/// Returns the entries of a directory in reverse order.
 fn children(dir: &Node, path: &Path) -> std::io::Result<Vec<PathEntry>> {
     let children = Tree::children(dir)?.into_iter().rev();
     Ok(children.map(|(name, node)| (path.join(name), node)).collect())
 }
 
-/// Sends the content of a file.
+/// Sends the contents of a file.
 async fn send_file(sender: &mpsc::Sender<Packet>, files: &[StatEntry], id: u32) -> Result<()> {
     let r#type = PacketType::PacketData.into();
     let file = usize::try_from(id).ok().and_then(|index| files.get(index));
-    let (_, node) = file.filter(|(_, node)| node.meta.is_file()).ok_or_else(|| {
-        BuildkitError::Output(format!("it asks for file {id}, which there is not"))
-    })?;
+    let (_, node) = file
+        .filter(|(_, node)| node.meta.is_file())
+        .ok_or_else(|| BuildkitError::Output(format!("client requested unknown file {id}")))?;
     let node = node.clone();
     let file = tokio::task::spawn_blocking(move || node.open()).await;
     let mut file = tokio::fs::File::from_std(file.map_err(|_| BuildkitError::Interrupted)??);
@@ -174,5 +173,5 @@ async fn send_packet(sender: &mpsc::Sender<Packet>, packet: Packet) -> Result<()
 }
 
 fn disconnected() -> BuildkitError {
-    BuildkitError::Output("it has gone".to_owned())
+    BuildkitError::Output("client disconnected".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Browsers: they show no certificate when they connect. A page has its user's key sign something instead.
+//! TLS for browsers. A browser presents no client certificate; instead, the web UI signs a message with the user's key.
 
 use std::io;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::CaError;
 use crate::digest::der_digest;
 use crate::trust::provider;
 
-/// Shows the certificate of a port, and asks for none. Pages open connections of their own, which only the older protocol
-/// carries.
+/// Builds a server configuration without client authentication. Only HTTP/1.1 is offered, because the web UI's upgraded
+/// connections require it.
 pub(super) fn config(certified: Arc<CertifiedKey>) -> Result<ServerConfig, CaError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|e| CaError::malformed("certificate of the API", e))?
+        .map_err(|e| CaError::malformed("API server certificate", e))?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = vec![HTTP_1.to_vec()];
@@ -43,26 +43,26 @@ impl ApiTls {
         }
     }
 
-    /// Does the server's side of the handshake with a browser.
+    /// Performs the server side of the TLS handshake with a browser.
     pub async fn accept_browser(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         TlsAcceptor::from(self.browser_config.clone()).accept(tcp).await
     }
 }
 
-/// The digest of a client's certificate, if its key has signed `message`.
+/// Verifies that `signature` over `message` was created with the certificate's key, and returns the certificate digest.
 pub fn verify_signature(
     certificate_pem: &str,
     message: &[u8],
     signature: &[u8],
 ) -> Result<String, CaError> {
-    let malformed = |e: &dyn std::fmt::Display| CaError::malformed("certificate of a client", e);
+    let malformed = |e: &dyn std::fmt::Display| CaError::malformed("client certificate", e);
     let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
     let der = der.map_err(|e| malformed(&e))?;
     let (_, parsed) = X509Certificate::from_der(&der).map_err(|e| malformed(&e))?;
     let key = &parsed.public_key().subject_public_key.data;
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key)
         .verify(message, signature)
-        .map_err(|_| malformed(&"its key has not signed this"))?;
+        .map_err(|_| malformed(&"signature verification failed"))?;
     Ok(der_digest(&der))
 }
 

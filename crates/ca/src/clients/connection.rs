@@ -1,4 +1,4 @@
-//! Connections of clients from other machines: open until the client is refused.
+//! TLS connections from remote API clients. A connection is closed when its client is revoked.
 
 use std::future::pending;
 use std::io;
@@ -18,18 +18,18 @@ use super::{ApiTls, HTTP_2};
 use crate::CaError;
 use crate::digest::der_digest;
 
-/// A client that is refused has so long to read why.
+/// Time allowed for a rejected client to read the TLS alert.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whose a connection is. Each request of `swarmctl` has it in its extensions.
+/// Peer information of a connection, added to the extensions of every gRPC request.
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
-    /// Digest of the client's certificate.
+    /// Digest of the client certificate.
     pub digest: String,
     pub remote: Option<SocketAddr>,
 }
 
-/// The connection of a client.
+/// An accepted TLS connection from an API client.
 pub struct ClientConnection {
     pub(crate) stream: TlsStream<TcpStream>,
     digest: String,
@@ -38,7 +38,7 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// Does the server's side of the handshake on `tcp`. Who is refused learns why.
+    /// Performs the server side of the TLS handshake. A rejected client receives an alert with the reason.
     pub async fn accept(tls: &ApiTls, tcp: TcpStream) -> Result<Self, CaError> {
         let accepted = TlsAcceptor::from(tls.config.clone()).accept(tcp).into_fallible().await;
         let stream = match accepted {
@@ -53,27 +53,27 @@ impl ClientConnection {
         Ok(Self { stream, digest, revoked: Box::pin(pending()), is_closed: false })
     }
 
-    /// Digest of the client's certificate; empty if it has shown none.
+    /// Returns the digest of the client certificate, or an empty string if none was presented.
     pub fn digest(&self) -> &str {
         &self.digest
     }
 
-    /// Whether the client speaks the protocol of `swarmctl`, and not that of Docker's API.
+    /// Returns whether the client negotiated HTTP/2, which `swarmctl` uses for gRPC. Docker API clients use HTTP/1.1.
     pub fn is_grpc(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(HTTP_2)
     }
 
-    /// Cuts the connection as soon as `refused` is ready.
+    /// Aborts the connection when `revoked` completes.
     #[must_use]
     pub fn close_on(self, revoked: impl Future<Output = ()> + Send + 'static) -> Self {
         Self { revoked: Box::pin(revoked), ..self }
     }
 
-    /// The result of reading and writing after this side has cut the connection.
+    /// Returns the error for reads and writes if the connection has been aborted locally.
     pub(crate) fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
         self.is_closed = self.is_closed || self.revoked.as_mut().poll(cx).is_ready();
         let aborted = io::ErrorKind::ConnectionAborted;
-        self.is_closed.then(|| io::Error::new(aborted, "the client is refused"))
+        self.is_closed.then(|| io::Error::new(aborted, "client access was revoked"))
     }
 }
 
@@ -85,7 +85,7 @@ impl Connected for ClientConnection {
     }
 }
 
-/// Closes a connection so that what was written last arrives: it would be lost if the client had sent more than was read.
+/// Shuts down the write half and drains the input. Closing a socket with unread input would discard the last data written.
 pub async fn close_gracefully(mut tcp: TcpStream) {
     let mut buffer = [0; 4096];
     let drain = async {
@@ -93,6 +93,6 @@ pub async fn close_gracefully(mut tcp: TcpStream) {
             while matches!(tcp.read(&mut buffer).await, Ok(read) if read > 0) {}
         }
     };
-    // A client that goes on sending is cut off.
+    // Disconnect a client that keeps sending.
     let _ = timeout(LINGER_TIMEOUT, drain).await;
 }

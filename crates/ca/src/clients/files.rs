@@ -1,4 +1,4 @@
-//! The client's side: what `swarmctl client create` makes, and connections to nodes with it.
+//! Client side of the API connection, using the files written by `swarmctl client create`.
 
 use std::io;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use crate::CaError;
 use crate::identity::certified_key;
 use crate::trust::{parse_chain, provider};
 
-/// The certificate and key of a client, and the roots by which it knows nodes. Clones share them.
+/// A client's certificate, private key and trusted root CAs. Clones share the configuration.
 #[derive(Clone)]
 pub struct ClientFiles(Arc<ClientConfig>);
 
 impl ClientFiles {
-    /// Reads them, all in PEM.
+    /// Parses the PEM-encoded root CAs, certificate and key.
     pub fn read(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
         let mut roots = RootCertStore::empty();
@@ -39,7 +39,7 @@ impl ClientFiles {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Connects to a node's port for clients. An error of the kind `PermissionDenied` is the cluster's: it refuses the client.
+    /// Connects to a node's API listener. Fails with `PermissionDenied` if the cluster rejects the client.
     pub async fn connect(
         &self,
         host: &str,
@@ -50,17 +50,17 @@ impl ClientFiles {
         tcp.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0.clone()).connect(name, tcp).await?;
         let mut stream = BufReader::new(stream);
-        // The node speaks first, once it has looked at the client's certificate.
+        // The server sends data first, after verifying the client certificate.
         match stream.fill_buf().await.map_err(map_tls_alert)? {
             [] => {
-                Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closes the connection"))
+                Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed the connection"))
             }
             _ => Ok(stream),
         }
     }
 }
 
-/// The error of a connection, in words where the cluster refuses the client.
+/// Converts a TLS alert that rejects the client into a descriptive `PermissionDenied` error.
 fn map_tls_alert(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     let message = match cause {
@@ -68,7 +68,7 @@ fn map_tls_alert(error: io::Error) -> io::Error {
             "the cluster has removed this client"
         }
         Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => {
-            "the certificate of this client has expired"
+            "the client certificate has expired"
         }
         Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
             "this client belongs to another cluster"

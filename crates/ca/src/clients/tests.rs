@@ -16,14 +16,14 @@ use crate::{Root, new_csr, pem_digest};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// The port of a node whose managers know `clients`.
+/// An API listener with the allow-list `clients`.
 struct TestServer {
     root: Root,
     tls: ApiTls,
     clients: Arc<Mutex<Vec<ApiClient>>>,
 }
 
-/// Certificate and key, PEM.
+/// PEM-encoded certificate and key.
 type CertAndKey = (String, String);
 
 impl TestServer {
@@ -41,7 +41,7 @@ impl TestServer {
         Self { root, tls, clients }
     }
 
-    /// A client whose certificate ends at `end`.
+    /// Adds a client that expires at `expiry` to the allow-list.
     fn add_client(&self, expiry: SystemTime) -> CertAndKey {
         let (key, csr) = new_csr().unwrap();
         let role = ClientRole::Admin;
@@ -53,7 +53,7 @@ impl TestServer {
         (pem, key.to_string())
     }
 
-    /// What the server and the client see of a connection to `name`.
+    /// Connects to `name` and returns the server-side and client-side results.
     async fn connect(
         &self,
         name: &str,
@@ -71,7 +71,7 @@ impl TestServer {
         };
         let connect = async {
             let mut stream = client.connect(name, TcpStream::connect(address).await?).await?;
-            // The server's verdict on the client comes after the client's own handshake is done.
+            // In TLS 1.3 the client finishes its handshake before the server verifies it.
             stream.write_all(b"?").await?;
             stream.read_u8().await?;
             Ok(stream)
@@ -91,7 +91,7 @@ impl TestServer {
         builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert)))
     }
 
-    /// Why a client is refused, in the words of its own side.
+    /// Returns the error reported to a rejected client.
     async fn rejection(&self, client_cert: Option<&CertAndKey>) -> String {
         let (accepted, connected) = self.connect("m1", client_cert).await;
         assert!(accepted.is_err());
@@ -123,7 +123,7 @@ async fn rejected_client_receives_specific_alert() {
     server.clients.lock().clear();
     assert!(server.rejection(Some(&expired)).await.contains("CertificateRevoked"));
     assert!(server.rejection(None).await.contains("CertificateRequired"));
-    // That of another cluster.
+    // A certificate from another cluster.
     let foreign = TestServer::new();
     let (key, csr) = new_csr().unwrap();
     let now = SystemTime::now();

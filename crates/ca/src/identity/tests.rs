@@ -69,14 +69,14 @@ fn rejects_mismatched_key_without_leaking_key() {
 fn expiry_accounts_for_clock_offset() {
     let now = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let root = Root::generate("c1", now).unwrap();
-    // The node's clock is a day ahead, then a day behind: an hour is an hour all the same.
+    // The lifetime is one hour even if the local clock is a day ahead or behind.
     for local in [now, now + MAX_SKEW, now - MAX_SKEW] {
         let identity = identity(&root, "n1", now).with_received_at(local);
         assert_eq!(identity.renewal_time(0.5), local + HOUR / 2);
         assert!(!identity.is_expired(local) && !identity.is_expired(local + HOUR));
         assert!(identity.is_expired(local + HOUR + Duration::from_secs(1)));
     }
-    // Restored from a copy long after.
+    // An identity restored from a backup much later.
     let copied = identity(&root, "n1", now).with_received_at(now + HOUR * 1000);
     assert!(
         copied.renewal_time(1.0) <= now + MAX_SKEW + HOUR && copied.is_expired(now + HOUR * 1000)
@@ -90,7 +90,7 @@ fn renewal_requires_same_node_and_trusted_root() {
     let current = identity(&root, "n1", now);
     assert!(current.validate_renewal(identity(&root, "n1", now)).is_ok());
     let message = current.validate_renewal(identity(&root, "n2", now)).unwrap_err().to_string();
-    assert!(message.contains("for node n2 of swarm c1, this is node n1"), "{message}");
+    assert!(message.contains("for node n2 of swarm c1, but this is node n1"), "{message}");
     let forged = identity(&foreign, "n1", now).with_roots(root.certificate_pem()).unwrap();
     assert!(current.validate_renewal(forged).is_err());
 }
@@ -104,6 +104,6 @@ fn tls_info_reports_roots_and_issuer() {
     let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());
     let info = identity.with_roots(&both).unwrap().tls_info();
     assert_eq!((info.trust_roots, info.issuer), (vec![old.digest(), new.digest()], new.digest()));
-    // Believed by another's word only.
+    // None of the trusted root CAs signed the certificate directly.
     assert_eq!(identity.with_roots(old.certificate_pem()).unwrap().issuer(), "");
 }

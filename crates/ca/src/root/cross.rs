@@ -1,5 +1,5 @@
-//! Cross-signs a root: its name and key in a certificate that the old root signs, so that nodes which trust only the old
-//! root accept certificates of the new one.
+//! Cross-signing for root CA rotation. The old root CA signs the name and key of the new one, so nodes that trust only
+//! the old root CA accept certificates issued by the new one.
 
 use std::time::SystemTime;
 
@@ -18,8 +18,8 @@ use crate::CaError;
 const ERROR_CONTEXT: &str = "root certificate";
 
 impl Root {
-    /// A certificate with the name and key of `new`, signed by this root, PEM. It ends when the first of the two roots
-    /// ends.
+    /// Returns a PEM certificate with the name and key of `new`, signed by this CA. It expires with the earlier of the
+    /// two root certificates.
     pub fn cross_sign(&self, new: &Root, now: SystemTime) -> Result<String, CaError> {
         let (old, new) = (parse(self)?, parse(new)?);
         let mut params = CertificateParams::default();
@@ -41,7 +41,7 @@ pub(super) fn parse(root: &Root) -> Result<X509Certificate<'_>, CaError> {
     parsed.map(|(_, certificate)| certificate).map_err(|e| CaError::malformed(ERROR_CONTEXT, e))
 }
 
-/// Copies the name byte for byte, because certificate chains are matched by it.
+/// Copies a distinguished name exactly, because chain building compares the encoded names.
 fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
     let mut name = DistinguishedName::new();
     for attribute in subject.iter_attributes() {
@@ -55,7 +55,7 @@ fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
 fn copy_value(attribute: &AttributeTypeAndValue<'_>) -> Result<DnValue, CaError> {
     let data = attribute.attr_value().data;
     let unsupported = |reason: &dyn std::fmt::Display| {
-        CaError::malformed(ERROR_CONTEXT, format!("its name cannot be repeated: {reason}"))
+        CaError::malformed(ERROR_CONTEXT, format!("failed to copy the subject name: {reason}"))
     };
     let text = || std::str::from_utf8(data).map_err(|e| unsupported(&e));
     Ok(match attribute.attr_value().header.tag() {

@@ -1,4 +1,4 @@
-//! Accepts a root certificate that the user supplies. Everything that would fail later is refused here.
+//! Import of a user-supplied root CA. Certificates that would cause failures later are rejected up front.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,21 +14,21 @@ use super::{BACKDATE, Root};
 use crate::trust::TrustStore;
 use crate::{CaError, new_csr};
 
-const CERTIFICATE: &str = "the CA certificate";
-const KEY: &str = "the CA key";
-/// Docker's rule: a root that ends soon would have to be rotated again at once.
+const CERTIFICATE: &str = "CA certificate";
+const KEY: &str = "CA key";
+/// Minimum remaining validity, as in Docker. A root CA that expires sooner would soon need another rotation.
 const MIN_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Root {
-    /// The user's root, if it can be used from `now` on for a year at least.
+    /// Imports a user-supplied root CA. Fails unless it is usable and valid for at least a year from `now`.
     pub fn import(certificate_pem: &str, key_pem: &str, now: SystemTime) -> Result<Self, CaError> {
         let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes());
         let certificates: Result<Vec<_>, _> = certificates.collect();
         match certificates.map_err(|e| CaError::malformed(CERTIFICATE, e))?.len() {
             1 => {}
-            0 => return Err(CaError::malformed(CERTIFICATE, "there is no certificate in it")),
+            0 => return Err(CaError::malformed(CERTIFICATE, "no certificate found")),
             n => {
-                let message = format!("want one certificate, the root's own, found {n}");
+                let message = format!("expected exactly one root certificate, found {n}");
                 return Err(CaError::malformed(CERTIFICATE, message));
             }
         }
@@ -40,13 +40,13 @@ impl Root {
         check_purpose(&parsed)?;
         check_validity(&parsed, now)?;
         if parsed.public_key().raw != key.subject_public_key_info() {
-            return Err(CaError::malformed(KEY, "it is not the key of the CA certificate"));
+            return Err(CaError::malformed(KEY, "does not match the CA certificate"));
         }
         root.self_test(now)?;
         Ok(root)
     }
 
-    /// Whether `other` has the same key: rotating to it would change nothing.
+    /// Returns whether `other` has the same public key, in which case rotating to it would have no effect.
     pub fn has_same_key(&self, other: &Root) -> bool {
         match (parse(self), parse(other)) {
             (Ok(this), Ok(other)) => this.public_key().raw == other.public_key().raw,
@@ -54,14 +54,17 @@ impl Root {
         }
     }
 
-    /// Issues a test certificate and verifies it as nodes will.
+    /// Issues a test certificate and verifies it with the same checks that nodes use.
     fn self_test(&self, now: SystemTime) -> Result<(), CaError> {
         let (_, csr) = new_csr()?;
         let leaf = self.issue(&csr, "probe", NodeRole::Worker, "probe", BACKDATE, now)?;
         let leaf = CertificateDer::from_pem_slice(leaf.as_bytes())
             .map_err(|e| CaError::malformed(CERTIFICATE, e))?;
         let unusable = |e: &dyn std::fmt::Display| {
-            CaError::malformed(CERTIFICATE, format!("nodes would not believe it: {e}"))
+            CaError::malformed(
+                CERTIFICATE,
+                format!("nodes would fail to verify its certificates: {e}"),
+            )
         };
         let trust = TrustStore::from_pem(&self.certificate_pem).map_err(|e| unusable(&e))?;
         trust.verify_ignoring_time(&[leaf]).map_err(|e| unusable(&e))
@@ -70,11 +73,16 @@ impl Root {
 
 fn read_key(key_pem: &str) -> Result<Zeroizing<KeyPair>, CaError> {
     if key_pem.contains("ENCRYPTED") {
-        return Err(CaError::malformed(KEY, "it is encrypted: decrypt it first"));
+        return Err(CaError::malformed(
+            KEY,
+            "encrypted keys are not supported: decrypt the key first",
+        ));
     }
-    // The parser's message could contain parts of the key.
+    // Discard the parser error because it could contain key material.
     let invalid = |_| {
-        let message = "want a private key in PEM: PKCS#8, SEC 1 or PKCS#1; ECDSA, RSA or Ed25519";
+        let message = "expected a PEM-encoded ECDSA, RSA or Ed25519 private key in PKCS#8, SEC \
+         1 or \
+             PKCS#1 format";
         CaError::malformed(KEY, message)
     };
     KeyPair::from_pem(key_pem).map(Zeroizing::new).map_err(invalid)
@@ -84,14 +92,14 @@ fn check_purpose(certificate: &X509Certificate<'_>) -> Result<(), CaError> {
     let malformed = |e| CaError::malformed(CERTIFICATE, e);
     let basic = certificate.basic_constraints().map_err(malformed)?;
     if !basic.is_some_and(|b| b.value.ca) {
-        let message = "it is not a certificate authority's (basic constraints do not say CA)";
+        let message = "not a certificate authority (the CA basic constraint is not set)";
         return Err(CaError::malformed(CERTIFICATE, message));
     }
     let usage = certificate.key_usage().map_err(malformed)?;
     if usage.is_none_or(|u| u.value.key_cert_sign()) {
         Ok(())
     } else {
-        Err(CaError::malformed(CERTIFICATE, "its key usage forbids to sign certificates"))
+        Err(CaError::malformed(CERTIFICATE, "key usage does not allow certificate signing"))
     }
 }
 
@@ -103,15 +111,15 @@ fn check_validity(certificate: &X509Certificate<'_>, now: SystemTime) -> Result<
     };
     let reject = |message: String| Err(CaError::malformed(CERTIFICATE, message));
     if validity.not_after.timestamp() <= seconds(now) {
-        return reject(format!("it expired on {}", validity.not_after));
+        return reject(format!("expired on {}", validity.not_after));
     }
-    // The managers' clock may be behind the one that the root was made by.
+    // The managers' clock may be behind the clock of the machine that created the CA.
     if validity.not_before.timestamp() > seconds(now + BACKDATE) {
-        return reject(format!("it is not valid before {}", validity.not_before));
+        return reject(format!("not valid before {}", validity.not_before));
     }
     if validity.not_after.timestamp() < seconds(now + MIN_VALIDITY) {
         let end = validity.not_after;
-        return reject(format!("it must be valid for a year at least, and ends on {end}"));
+        return reject(format!("must be valid for at least one year, but expires on {end}"));
     }
     Ok(())
 }

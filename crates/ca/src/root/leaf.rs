@@ -1,5 +1,5 @@
-//! The certificates that a root signs: of nodes, of clients of Docker's API, and of the ports on which nodes serve it. What a
-//! certificate says is decided here, whatever the request asks for; only the key is the request's.
+//! Issuance of node, API client and API server certificates. Only the public key is taken from the signing request; the
+//! CA sets all other fields.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,18 +15,18 @@ use super::{BACKDATE, Root};
 use crate::CaError;
 use crate::caller::{API_UNIT, client_unit, node_unit};
 
-/// Of whom a certificate tells, and what he may prove with it.
+/// Subject and key usages of a leaf certificate.
 struct Leaf<'a> {
     kind: &'static str,
     common_name: &'a str,
     unit: &'a str,
-    /// By which clients know a server: names and addresses.
+    /// Subject alternative names: DNS names and IP addresses.
     names: Vec<String>,
     usages: Vec<ExtendedKeyUsagePurpose>,
 }
 
 impl Root {
-    /// Signs the request's key for a node. Returns its certificate in PEM.
+    /// Issues a node certificate for the key in `csr_der` and returns it as PEM.
     pub fn issue(
         &self,
         csr_der: &[u8],
@@ -47,7 +47,7 @@ impl Root {
         self.certify(csr_der, leaf, cluster_id, validity, now)
     }
 
-    /// Signs the request's key for a client of Docker's API.
+    /// Issues an API client certificate for the key in `csr_der`.
     pub fn issue_client_cert(
         &self,
         csr_der: &[u8],
@@ -67,7 +67,7 @@ impl Root {
         self.certify(csr_der, leaf, cluster_id, validity, now)
     }
 
-    /// Signs the request's key for the port on which the node `node_id` serves Docker's API under these names and addresses.
+    /// Issues a server certificate for the API listener of node `node_id`, valid for the DNS names and IP addresses in `names`.
     pub fn issue_api_server_cert(
         &self,
         csr_der: &[u8],
@@ -78,7 +78,7 @@ impl Root {
         now: SystemTime,
     ) -> Result<String, CaError> {
         let leaf = Leaf {
-            kind: "certificate of Docker's API",
+            kind: "API server certificate",
             common_name: node_id,
             unit: API_UNIT,
             names,

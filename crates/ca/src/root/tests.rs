@@ -8,7 +8,7 @@ use crate::trust::{TrustStore, parse_chain};
 const HOUR: Duration = Duration::from_secs(3600);
 const YEAR: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// A root with the settings that `change` makes, as a user's tool would make one: (certificate, key).
+/// Generates an external root CA, customized by `configure`. Returns the certificate and key.
 fn external_ca(configure: impl FnOnce(&mut CertificateParams)) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
@@ -72,7 +72,7 @@ fn cross_signed_chain_verifies_against_old_root() {
         let trust = TrustStore::from_pem(old.certificate_pem()).unwrap();
         assert!(trust.verify_ignoring_time(&leaf_only).is_err());
         trust.verify_ignoring_time(&chain).unwrap();
-        assert_eq!(trust.issuer(&chain[0]), None, "not by the old root itself");
+        assert_eq!(trust.issuer(&chain[0]), None, "old root should not be the direct issuer");
         let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());
         let both = TrustStore::from_pem(&both).unwrap();
         assert_eq!(both.issuer(&chain[0]).as_deref(), Some(new.digest().as_str()));
@@ -114,16 +114,16 @@ fn import_rejects_unusable_roots() {
     let encrypted =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAA==\n-----END ENCRYPTED PRIVATE KEY-----";
     for (certificate, key, expected) in [
-        (valid.0.as_str(), other.1.as_str(), "it is not the key of the CA certificate"),
-        (&bundle, &valid.1, "want one certificate, the root's own, found 2"),
-        ("nonsense", &valid.1, "there is no certificate in it"),
-        (&valid.0, "nonsense", "want a private key in PEM"),
-        (&valid.0, encrypted, "it is encrypted: decrypt it first"),
-        (&not_ca.0, &not_ca.1, "it is not a certificate authority's"),
-        (&no_cert_sign.0, &no_cert_sign.1, "its key usage forbids to sign certificates"),
-        (&expired.0, &expired.1, "it expired on"),
-        (&expiring.0, &expiring.1, "it must be valid for a year at least"),
-        (&not_yet_valid.0, &not_yet_valid.1, "it is not valid before"),
+        (valid.0.as_str(), other.1.as_str(), "does not match the CA certificate"),
+        (&bundle, &valid.1, "expected exactly one root certificate, found 2"),
+        ("nonsense", &valid.1, "no certificate found"),
+        (&valid.0, "nonsense", "expected a PEM-encoded"),
+        (&valid.0, encrypted, "encrypted keys are not supported"),
+        (&not_ca.0, &not_ca.1, "not a certificate authority"),
+        (&no_cert_sign.0, &no_cert_sign.1, "key usage does not allow certificate signing"),
+        (&expired.0, &expired.1, "expired on"),
+        (&expiring.0, &expiring.1, "must be valid for at least one year"),
+        (&not_yet_valid.0, &not_yet_valid.1, "not valid before"),
     ] {
         let message = Root::import(certificate, key, SystemTime::now()).err().unwrap().to_string();
         assert!(message.contains(expected) && !message.contains('\n'), "{expected}: {message}");

@@ -1,4 +1,4 @@
-//! A service's networks.
+//! Conversion of service network attachments.
 
 use swarm_api::{NetworkAttachmentConfig, name};
 
@@ -8,8 +8,8 @@ use crate::node::Entry;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// The networks in the order of the file, but the stack's own first, because names are looked up in them in this order.
-    /// Without any, the default network.
+    /// Returns the service's network attachments, or the default network if none is listed. The order determines DNS
+    /// lookup priority: stack networks precede external networks, and file order applies otherwise.
     pub fn attachments(
         &mut self,
         entry: &Entry,
@@ -31,14 +31,14 @@ impl<'a> Converter<'a> {
         attachments
     }
 
-    /// The node's own network that takes the place of all others (`network_mode`).
+    /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other attachments.
     fn node_network(&mut self, service: &View<'a>, no_networks: bool) -> Option<String> {
         let mode = self.report.field(service, "network_mode", View::text)?;
         let reason = match mode.as_str() {
             "host" | "none" if no_networks => return Some(mode),
-            "host" | "none" => "networks say more",
+            "host" | "none" => "networks takes precedence",
             "bridge" => return None,
-            _ => "only host and none are possible in a cluster",
+            _ => "only host and none are supported in a cluster",
         };
         let (path, message) =
             (format!("{}.network_mode", service.path), format!("{mode} is ignored: {reason}"));
@@ -54,8 +54,9 @@ impl<'a> Converter<'a> {
         options: Option<&View<'a>>,
     ) -> Option<NetworkAttachmentConfig> {
         let Some(target) = self.network_name(key) else {
-            let message =
-                format!("undefined network \"{key}\": declare it under networks at the top");
+            let message = format!(
+                "undefined network \"{key}\": declare it in the top-level networks section"
+            );
             self.report.errors.push(origin.error(message));
             return None;
         };

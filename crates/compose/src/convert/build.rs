@@ -1,5 +1,5 @@
-//! Images that are built of files beside the compose file. Docker Swarm ignores them and uses the image's name: so does a file
-//! that is deployed where the Dockerfile is not.
+//! Conversion of the `build` section. Docker Swarm ignores this section and uses the image name; the same applies here
+//! if the Dockerfile is not available at deploy time.
 
 use super::Converter;
 use crate::stack::StackBuild;
@@ -8,7 +8,7 @@ use crate::view::View;
 const DOCKERFILE: &str = "Dockerfile";
 
 impl<'a> Converter<'a> {
-    /// Of what the service's image is to be built; `None` if nothing is to be or can be built.
+    /// Returns the build configuration, or `None` if the service has none or its build files are unavailable.
     pub fn build(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.record(build.entries())?;
@@ -29,7 +29,7 @@ impl<'a> Converter<'a> {
         let labels = report.field(&build, "labels", View::pairs).unwrap_or_default();
         let mut args = report.field(&build, "args", View::pairs).unwrap_or_default();
         for (entry, _) in report.map(&build, "args") {
-            // A name alone stands for what the environment says.
+            // An argument without a value is read from the environment.
             if entry.node.is_null() {
                 args.remove(&entry.key);
                 args.extend(
@@ -42,7 +42,8 @@ impl<'a> Converter<'a> {
             None => (&dockerfile, dockerfile.is_file()),
         };
         if !exists {
-            let message = format!("ignored: nothing is built without {}", required_path.display());
+            let message =
+                format!("ignored: build skipped because {} was not found", required_path.display());
             report.warn(&build.node.position, &build.path, message);
             return None;
         }

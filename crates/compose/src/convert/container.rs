@@ -1,4 +1,4 @@
-//! The container of a service's tasks.
+//! Conversion of a service's container spec.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::stack::NAMESPACE_LABEL;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// The container's spec, without networks and ports.
+    /// Builds the container spec. Networks and ports are converted separately.
     pub fn container(&mut self, service: &View<'a>) -> ContainerSpec {
         let mut labels = self.container_labels(service);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
@@ -41,15 +41,14 @@ impl<'a> Converter<'a> {
         };
         let insecure = insecure_settings(&container);
         if !insecure.is_empty() {
-            let message =
-                format!("the service is less confined than others: {}", insecure.join(", "));
+            let message = format!("service runs with reduced isolation: {}", insecure.join(", "));
             self.report.warn(&service.node.position, &service.path, message);
         }
         self.apply_process_settings(service, &mut container);
         container
     }
 
-    /// Settings of the container's process.
+    /// Applies the process settings to `container`.
     fn apply_process_settings(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let report = &mut *self.report;
         container.dir = report.field(service, "working_dir", parse_working_dir).unwrap_or_default();
@@ -65,14 +64,14 @@ impl<'a> Converter<'a> {
         container.hostname = report.field(service, "hostname", parse_template).unwrap_or_default();
         container.command =
             report.field(service, "entrypoint", parse_entrypoint).unwrap_or_default();
-        // With an entrypoint of its own, a service does not use the image's command anyway.
+        // A custom entrypoint already discards the image's command, so an empty command is valid.
         let has_entrypoint = !container.command.is_empty();
         let args =
             |view: &View<'_>| if has_entrypoint { view.strings() } else { parse_command(view) };
         container.args = report.field(service, "command", args).unwrap_or_default();
         if container.command == [""] && container.args.is_empty() {
             let message =
-                "the image's entrypoint is cleared, and so is its command: give a command";
+                "command is required: an empty entrypoint also clears the image's command";
             report
                 .record(service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))));
         }
@@ -97,7 +96,7 @@ impl<'a> Converter<'a> {
         self.report.field(service, "userns_mode", parse).unwrap_or_default()
     }
 
-    /// What Docker's services cannot have of their node, and people write all the same.
+    /// Parses host access settings. Docker services do not support these keys, but Compose files commonly use them.
     fn host_access(&mut self, service: &View<'a>) -> Option<HostAccess> {
         let privileged = self.report.field(service, "privileged", View::boolean).unwrap_or(false);
         let devices = self.report.list(service, "devices");
@@ -109,11 +108,12 @@ impl<'a> Converter<'a> {
         (access != HostAccess::default()).then_some(access)
     }
 
-    /// Whether a namespace is to be the node's. Other containers are on other nodes.
+    /// Returns whether the container shares the host namespace selected by `key`. Sharing with another container is
+    /// unsupported because it may run on a different node.
     fn uses_host_namespace(&mut self, service: &View<'a>, key: &str) -> bool {
         let Some(mode) = self.report.field(service, key, View::text) else { return false };
         if !matches!(mode.as_str(), "host" | "private" | "shareable") {
-            let message = format!("{mode} is ignored: only host is possible in a cluster");
+            let message = format!("{mode} is ignored: only host is supported in a cluster");
             self.report.warn(&service.node.position, &format!("{}.{key}", service.path), message);
         }
         mode == "host"
@@ -124,7 +124,7 @@ impl<'a> Converter<'a> {
         for item in self.report.list(service, "security_opt") {
             let option = item.str().unwrap_or_default();
             if option.split(['=', ':']).next().map(str::trim) == Some("label") {
-                let message = "label is ignored: containers are not labelled";
+                let message = "label is ignored: SELinux labeling is not supported";
                 self.report.warn(&item.node.position, &item.path, message);
                 continue;
             }
@@ -159,7 +159,7 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Settings that weaken the protection of the nodes, as the file names them.
+/// Returns the Compose names of the settings that weaken container isolation.
 fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
     let host_access = container.host_access_options();
     let privileges = container.privileges.clone().unwrap_or_default();
@@ -174,8 +174,8 @@ fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
     names.chain(host_access).collect()
 }
 
-/// The resulting lists of added and dropped capabilities: upper case with `CAP_`, sorted. `ALL` covers the others, and
-/// adding wins over dropping.
+/// Returns the effective lists of added and dropped capabilities, sorted and normalized to uppercase with a `CAP_`
+/// prefix. `ALL` replaces all other entries in its list, and adding takes precedence over dropping.
 pub fn effective_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let normalize = |names: &[String]| -> BTreeSet<String> {
         let names: BTreeSet<String> = names.iter().map(|name| normalize_capability(name)).collect();
@@ -214,7 +214,7 @@ fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
     view.text()
 }
 
-/// Reads an entrypoint. One empty word removes the image's.
+/// Parses an entrypoint. An empty list is encoded as a single empty string, which clears the image's entrypoint.
 fn parse_entrypoint(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     let args = view.strings()?;
     Ok(if args.is_empty() { vec![String::new()] } else { args })
@@ -223,7 +223,7 @@ fn parse_entrypoint(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
 fn parse_command(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     let args = view.strings()?;
     if args.is_empty() {
-        Err(view.error("what the image says cannot be cleared: remove the key"))
+        Err(view.error("cannot clear the image's command: remove the key"))
     } else {
         Ok(args)
     }
@@ -237,18 +237,18 @@ fn parse_address(view: &View<'_>) -> Result<String, Diagnostic> {
     }
 }
 
-/// `name:address` or `name=address` as a line of a hosts file.
+/// Converts `name:address` or `name=address` to a hosts file line.
 fn parse_extra_host(view: &View<'_>) -> Result<String, Diagnostic> {
     let text = view.str()?;
     let invalid = |reason: &str| view.error(format!("invalid host \"{text}\": {reason}"));
     let (name, address) =
-        text.split_once(['=', ':']).ok_or_else(|| invalid("want name=address"))?;
+        text.split_once(['=', ':']).ok_or_else(|| invalid("expected name=address"))?;
     let unbracketed = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let address = unbracketed.unwrap_or(address).trim();
     if hosts::is_address(address) && !name.trim().is_empty() {
         Ok(format!("{address} {}", name.trim()))
     } else {
-        Err(invalid("want name=address or name=host-gateway"))
+        Err(invalid("expected name=address or name=host-gateway"))
     }
 }
 
@@ -269,6 +269,6 @@ fn parse_limit(view: &View<'_>) -> Result<i64, Diagnostic> {
     let text = view.str()?;
     let number = text.parse::<i64>().ok().filter(|number| *number >= -1);
     number.ok_or_else(|| {
-        view.error(format!("must be a whole number, or -1 for no limit, not \"{text}\""))
+        view.error(format!("must be an integer, or -1 for no limit, not \"{text}\""))
     })
 }

@@ -1,4 +1,4 @@
-//! `depends_on`: what a service waits for, and in which order services are deployed.
+//! Conversion of `depends_on`, and the resulting deployment order of services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ const CONDITIONS: [(&str, DependencyCondition); 3] = [
     ("service_completed_successfully", DependencyCondition::ServiceCompleted),
 ];
 
-/// One entry, with the key of the service that it names.
+/// A `depends_on` entry. `key` identifies the referenced service.
 struct DependsOnEntry<'a> {
     key: String,
     condition: DependencyCondition,
@@ -24,7 +24,7 @@ struct DependsOnEntry<'a> {
 }
 
 impl<'a> Converter<'a> {
-    /// The services that the one at `view` waits for, by their names in the cluster.
+    /// Returns the dependencies of the service at `view`, using cluster service names.
     pub fn dependencies(&mut self, view: &View<'a>) -> Vec<Dependency> {
         let entries = self.report.field(view, "depends_on", parse_depends_on).unwrap_or_default();
         let mut dependencies = Vec::new();
@@ -33,20 +33,18 @@ impl<'a> Converter<'a> {
                 let service = scoped_name(self.stack, &entry.key, None);
                 dependencies.push(Dependency { service, condition: entry.condition.into() });
             } else if entry.required {
-                let message = format!(
-                    "ignored: there is no service \"{}\" in this stack to wait for",
-                    entry.key
-                );
+                let message =
+                    format!("ignored: service \"{}\" is not defined in this stack", entry.key);
                 self.report.warn(&entry.view.node.position, &entry.view.path, message);
             }
         }
         dependencies
     }
 
-    /// The keys of services that others wait for to complete.
+    /// Returns the keys of services referenced with `service_completed_successfully`.
     pub fn find_completion_deps(&self) -> BTreeSet<String> {
         let services = self.root.get("services").and_then(|s| s.entries().ok()).unwrap_or_default();
-        // Unreadable values are reported where the service itself is converted.
+        // Invalid values are reported when the dependent service is converted.
         let entries = services
             .iter()
             .filter_map(|(_, service)| parse_depends_on(&service.get("depends_on")?).ok())
@@ -56,11 +54,10 @@ impl<'a> Converter<'a> {
         entries.filter(needs_completion).map(|n| n.key).collect()
     }
 
-    /// Sorts services so that each comes after those that it depends on, and otherwise stays where it is. Circular dependencies
-    /// are a problem.
+    /// Sorts services topologically, otherwise preserving their order. Reports an error for circular dependencies.
     pub fn sort_by_dependencies(&mut self, services: Vec<StackService>) -> Vec<StackService> {
         let indices: BTreeMap<String, usize> = services.iter().map(service_name).zip(0..).collect();
-        // The places of those that wait for each one, and for how many each one waits.
+        // For each service: the indices of its dependents and its number of unresolved dependencies.
         let mut dependents = vec![Vec::new(); services.len()];
         let mut in_degree = vec![0; services.len()];
         for (index, service) in services.iter().enumerate() {
@@ -87,7 +84,7 @@ impl<'a> Converter<'a> {
         let remaining: Vec<StackService> = remaining.into_iter().flatten().collect();
         if !remaining.is_empty() {
             let keys: Vec<&str> = remaining.iter().map(|s| s.key.as_str()).collect();
-            let message = format!("depends_on leads in a circle: {}", keys.join(", "));
+            let message = format!("circular dependency in depends_on: {}", keys.join(", "));
             self.report.errors.push(self.root.error(message));
         }
         ordered.extend(remaining);

@@ -1,5 +1,5 @@
-//! `deploy`: number and placement of tasks and how they are replaced; and `restart`, `scale` and `platform`, which set
-//! parts of it outside of `deploy`.
+//! Conversion of `deploy` (replicas, placement and update policy) and the related service-level keys `restart`, `scale`
+//! and `platform`.
 
 use swarm_api::{
     EndpointMode, FailureAction, GlobalJobMode, GlobalMode, Placement, PlacementPreference,
@@ -12,8 +12,8 @@ use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// The service's mode. `job` says that it has a schedule, or that another service waits for it to complete, which makes
-    /// it a job unless the file says otherwise.
+    /// Returns the service mode. `default_to_job` selects `replicated-job` if no mode is specified; it is set for
+    /// scheduled services and for services that a dependent requires to complete.
     pub fn mode(&mut self, service: &View<'a>, deploy: &View<'a>, default_to_job: bool) -> Mode {
         let single_replica = ReplicatedMode { replicas: 1 };
         let single_run = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
@@ -35,7 +35,9 @@ impl<'a> Converter<'a> {
         if let (Some(replicas), Some(scale)) = (replicas, scale)
             && replicas != scale
         {
-            let message = format!("scale is {scale} and deploy.replicas is {replicas}: keep one");
+            let message = format!(
+                "scale ({scale}) conflicts with deploy.replicas ({replicas}): remove one of them"
+            );
             self.report.errors.push(service.error(message));
         }
         let Some(replicas) = replicas.or(scale) else { return mode };
@@ -58,7 +60,7 @@ impl<'a> Converter<'a> {
         self.report.field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
     }
 
-    /// `update_config`, or `rollback_config`, which cannot itself roll back.
+    /// Parses `update_config` or `rollback_config`. The `rollback` failure action is only valid in `update_config`.
     pub fn update_config(
         &mut self,
         deploy: &View<'a>,
@@ -96,7 +98,7 @@ impl<'a> Converter<'a> {
         })
     }
 
-    /// `deploy.restart_policy`, or what `restart` says.
+    /// Parses `deploy.restart_policy`, falling back to `restart`.
     pub fn restart_policy(
         &mut self,
         service: &View<'a>,
@@ -106,15 +108,16 @@ impl<'a> Converter<'a> {
         let Some(view) = deploy.get("restart_policy") else {
             let view = short_form?;
             if view.node.scalar() == Some("no") {
-                let message = "on a cluster \"no\" sets no policy, and tasks are restarted: to run \
-                               them once, write deploy.restart_policy.condition: none";
+                let message = "\"no\" does not set a restart policy in a cluster, so tasks are \
+                 still \
+                     restarted: to run them once, set deploy.restart_policy.condition: none";
                 self.report.warn(&view.node.position, &view.path, message);
             }
             return self.report.record(parse_restart(&view)).flatten();
         };
         if let Some(short_form) = short_form {
             self.report.record(parse_restart(&short_form));
-            let message = "ignored: deploy.restart_policy says more";
+            let message = "ignored: deploy.restart_policy takes precedence";
             self.report.warn(&short_form.node.position, &short_form.path, message);
         }
         self.report.record(view.entries())?;
@@ -156,8 +159,8 @@ impl<'a> Converter<'a> {
                     placement.preferences.push(preference)
                 } else {
                     let message = format!(
-                        "spread: {} is ignored: tasks are spread over all nodes in any case; a \
-                             label is written node.labels.NAME",
+                        "spread: {} is ignored: tasks are always spread across nodes; use \
+                         node.labels.NAME to spread by label",
                         preference.spread
                     );
                     report.warn(&item.node.position, &item.path, message);
@@ -176,7 +179,7 @@ fn parse_ratio(view: &View<'_>) -> Result<f32, Diagnostic> {
     ratio.ok_or_else(|| view.error(format!("must be a number from 0 to 1, not \"{text}\"")))
 }
 
-/// The restart policy for `restart`; none for `no`.
+/// Converts a `restart` value to a restart policy. Returns `None` for `no`.
 pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnostic> {
     let text = view.str()?;
     let (policy, count) = match text.split_once(':') {
@@ -214,9 +217,7 @@ fn parse_platform(view: &View<'_>) -> Result<Platform, Diagnostic> {
         [os, architecture] if !os.is_empty() && !architecture.is_empty() => {
             Ok(Platform { os: (*os).to_owned(), architecture: (*architecture).to_owned() })
         }
-        _ => {
-            Err(view
-                .error(format!("invalid platform \"{text}\": want os/arch, such as linux/amd64")))
-        }
+        _ => Err(view
+            .error(format!("invalid platform \"{text}\": expected os/arch, such as linux/amd64"))),
     }
 }

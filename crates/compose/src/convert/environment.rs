@@ -1,4 +1,4 @@
-//! A service's environment and its containers' labels. Values in the compose file override those in env files.
+//! Conversion of environment variables and container labels. Values in the Compose file override values from env files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +11,7 @@ use crate::env_file::{self, EnvFile};
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// `KEY=value`, sorted; a key without any value stands alone.
+    /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`.
     pub fn environment(&mut self, service: &View<'a>) -> Vec<String> {
         let mut variables = BTreeMap::new();
         for item in self.report.list(service, "env_file") {
@@ -32,8 +32,10 @@ impl<'a> Converter<'a> {
                     }
                 }
                 None if entry.node.is_null() => {
-                    let message =
-                        format!("the variable {} is not set: containers do not have it", entry.key);
+                    let message = format!(
+                        "variable {} is not set and is not passed to containers",
+                        entry.key
+                    );
                     self.report.warn(&entry.position, &view.path, message);
                 }
                 None => {}
@@ -52,7 +54,7 @@ impl<'a> Converter<'a> {
         let path = item.get("path").ok_or_else(|| item.error("path is required"))?;
         let required = item.get("required").map(|r| r.boolean()).transpose()?.unwrap_or(true);
         let raw = item.get("format").map(|f| f.choice(&[("raw", ())])).transpose()?.is_some();
-        let hint = (!raw).then_some(" (format: raw says that it is meant)");
+        let hint = (!raw).then_some(" (set format: raw if this is intended)");
         let variables = self.read_variables(&path, required, hint)?;
         for (name, value) in &variables {
             template::check(value).map_err(|error| {
@@ -62,7 +64,8 @@ impl<'a> Converter<'a> {
         Ok(variables)
     }
 
-    /// The variables of an env file. Possible mistakes in it are reported with `hint`, if there is one.
+    /// Reads the variables from an env file. Warnings about suspicious lines are emitted with `hint` appended, or
+    /// suppressed if `hint` is `None`.
     fn read_variables(
         &mut self,
         view: &View<'a>,
@@ -76,7 +79,7 @@ impl<'a> Converter<'a> {
             Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Vec::new());
             }
-            Err(error) => return Err(view.error(format!("cannot read {display_path}: {error}"))),
+            Err(error) => return Err(view.error(format!("failed to read {display_path}: {error}"))),
         };
         let lookup = |name: &str| self.context.env.get(name).cloned();
         let EnvFile { variables, warnings } = env_file::parse(&text, lookup)
@@ -92,7 +95,7 @@ impl<'a> Converter<'a> {
         Ok(variables)
     }
 
-    /// `labels` over `label_file`.
+    /// Returns the container labels. `labels` overrides `label_file`.
     pub fn container_labels(&mut self, service: &View<'a>) -> BTreeMap<String, String> {
         let mut labels = BTreeMap::new();
         for item in self.report.list(service, "label_file") {

@@ -1,5 +1,5 @@
-//! `deploy.x-…`: settings that the Compose specification has no keys for. Other programs ignore them, so one file serves
-//! all. Allowed values are checked by the managers.
+//! Conversion of the `deploy.x-…` extension keys, which have no equivalent in the Compose specification. Other tools
+//! ignore these keys, so files remain portable. The managers validate the values.
 
 use swarm_api::{
     Autoscale, Concurrency, Schedule, ServiceSpec, docker_socket, limits, service_spec::Mode,
@@ -10,11 +10,11 @@ use crate::diagnostic::Diagnostic;
 use crate::node::Value;
 use crate::view::View;
 
-/// Access to Docker's API for containers that mount its socket.
+/// Key that sets the Docker API access level for containers that mount the Docker socket.
 pub const DOCKER_SOCKET: &str = "x-docker-socket";
 
 impl<'a> Converter<'a> {
-    /// Writes these settings into a spec whose mode is already set.
+    /// Applies the extension settings to `spec`, which must already have its mode set.
     pub fn apply_extensions(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
         let (is_replicated, is_job) = match spec.mode {
             Some(Mode::Replicated(_)) | None => (true, false),
@@ -49,7 +49,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// The schedule: the five fields of cron, or a map.
+    /// Parses `x-schedule`: either a five-field cron expression or a map.
     fn schedule(&mut self, deploy: &View<'a>) -> Option<Schedule> {
         let view = deploy.get("x-schedule")?;
         if matches!(view.node.value, Value::Scalar(_)) {

@@ -1,4 +1,4 @@
-//! Secrets and configs: their own sections, and the references of services.
+//! Conversion of top-level secrets and configs and of service references to them.
 
 use swarm_api::{
     ConfigReference, ConfigSpec, FileTarget, SecretReference, SecretSpec, defaults, limits, name,
@@ -11,13 +11,13 @@ use crate::node::Entry;
 use crate::stack::{StackConfig, StackSecret};
 use crate::view::View;
 
-/// Differences between secrets and configs.
+/// Properties that differ between secrets and configs.
 struct FileKind {
-    /// Its section.
+    /// Name of the top-level section.
     section: &'static str,
-    /// The keys that name its data; an object has one of them.
+    /// Keys that can provide the data. An object must set exactly one.
     source_keys: &'static [&'static str],
-    /// The data has fewer bytes than this.
+    /// Exclusive upper bound on the data size, in bytes.
     limit: usize,
 }
 
@@ -33,7 +33,7 @@ const CONFIG: FileKind = FileKind {
 };
 
 impl<'a> Converter<'a> {
-    /// All secrets with their data, sorted by key.
+    /// Returns all secrets with their data, sorted by key.
     pub fn secrets(&mut self) -> Vec<StackSecret> {
         let mut secrets: Vec<_> = self
             .objects(&SECRET)
@@ -48,7 +48,7 @@ impl<'a> Converter<'a> {
         secrets
     }
 
-    /// All configs with their data, sorted by key.
+    /// Returns all configs with their data, sorted by key.
     pub fn configs(&mut self) -> Vec<StackConfig> {
         let mut configs: Vec<_> = self
             .objects(&CONFIG)
@@ -63,7 +63,7 @@ impl<'a> Converter<'a> {
         configs
     }
 
-    /// All objects of this kind, with their data and the driver that fills in templates.
+    /// Returns the key, metadata, data and template driver of every object of the given kind.
     fn objects(&mut self, kind: &FileKind) -> Vec<(String, ObjectMeta, Vec<u8>, String)> {
         let mut objects = Vec::new();
         for (entry, view) in self.report.map(&self.root.clone(), kind.section) {
@@ -78,14 +78,14 @@ impl<'a> Converter<'a> {
         objects
     }
 
-    /// `golang`, or nothing where the data is no template.
+    /// Returns `golang` if the data is a template, otherwise an empty string.
     fn template_driver(&mut self, view: &View<'a>, external: bool, data: &[u8]) -> String {
         let driver = view.get("template_driver").filter(|_| !external);
         let Some(driver) = driver else { return String::new() };
         if self.report.record(driver.choice(&[(template::DRIVER, ())])).is_some()
             && let Err(error) = template::check_data(data)
         {
-            self.report.errors.push(driver.error(format!("the data is no template: {error}")));
+            self.report.errors.push(driver.error(format!("invalid template: {error}")));
         }
         template::DRIVER.to_owned()
     }
@@ -94,7 +94,8 @@ impl<'a> Converter<'a> {
         let sources: Vec<&str> =
             kind.source_keys.iter().copied().filter(|key| view.get(key).is_some()).collect();
         let [source] = sources.as_slice() else {
-            let message = format!("want exactly one of {}, external", kind.source_keys.join(", "));
+            let message =
+                format!("expected exactly one of {}, external", kind.source_keys.join(", "));
             self.report_error(entry, view, message);
             return Vec::new();
         };
@@ -114,12 +115,12 @@ impl<'a> Converter<'a> {
             "file" => {
                 let path = self.context.resolve_path(text);
                 self.context.read_bytes(&path, kind.limit).map_err(|error| {
-                    view.error(format!("cannot read {}: {error}", path.display()))
+                    view.error(format!("failed to read {}: {error}", path.display()))
                 })?
             }
             "environment" => match self.context.env.get(text) {
                 Some(value) => value.clone().into_bytes(),
-                None => return Err(view.error(format!("the variable {text} is not set"))),
+                None => return Err(view.error(format!("variable {text} is not set"))),
             },
             _ => text.as_bytes().to_vec(),
         };
@@ -127,14 +128,14 @@ impl<'a> Converter<'a> {
             Ok(data)
         } else {
             Err(view.error(format!(
-                "the data has {} bytes: must be larger than 0 and less than {}",
+                "invalid data size of {} bytes: must be larger than 0 and less than {}",
                 data.len(),
                 kind.limit
             )))
         }
     }
 
-    /// A service's secrets, sorted by file name.
+    /// Returns the service's secret references, sorted by file name.
     pub fn secret_references(&mut self, service: &View<'a>) -> Vec<SecretReference> {
         self.references(service, &SECRET)
             .into_iter()
@@ -146,7 +147,7 @@ impl<'a> Converter<'a> {
             .collect()
     }
 
-    /// A service's configs, sorted by file name.
+    /// Returns the service's config references, sorted by file name.
     pub fn config_references(&mut self, service: &View<'a>) -> Vec<ConfigReference> {
         self.references(service, &CONFIG)
             .into_iter()
@@ -164,7 +165,7 @@ impl<'a> Converter<'a> {
             let reference = self.reference(&item, kind);
             let Some((name, file)) = self.report.record(reference) else { continue };
             if references.iter().any(|(_, other)| other.name == file.name) {
-                let message = format!("two of them have the target \"{}\"", file.name);
+                let message = format!("duplicate target \"{}\"", file.name);
                 self.report.errors.push(item.error(message));
             }
             references.push((name, file));
@@ -184,7 +185,7 @@ impl<'a> Converter<'a> {
         let singular = kind.section.trim_end_matches('s');
         let object = self.top_level(kind.section, key);
         let object = object.ok_or_else(|| {
-            let hint = format!("declare it under {} at the top", kind.section);
+            let hint = format!("declare it in the top-level {} section", kind.section);
             source.error(format!("undefined {singular} \"{key}\": {hint}"))
         })?;
         let explicit_name = object.get("name").map(|name| name.text()).transpose()?;

@@ -1,4 +1,4 @@
-//! A service's health check.
+//! Conversion of `healthcheck`.
 
 use swarm_api::HealthConfig;
 
@@ -37,8 +37,8 @@ fn parse_test(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         [] | ["NONE"] | ["CMD", _, ..] | ["CMD-SHELL", _] => Ok(args),
         _ => Err(view.error(
-            "want a text for the shell, or a list that is [NONE], [CMD, program, argument…] or \
-             [CMD-SHELL, text]",
+            "expected a shell command string or one of [NONE], [CMD, executable, args…], \
+             [CMD-SHELL, command]",
         )),
     }
 }

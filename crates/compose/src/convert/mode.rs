@@ -1,13 +1,13 @@
-//! File modes: `0440` is octal as a number and as text, `288` is decimal, `"440"` is octal.
+//! File mode parsing. `0440` is octal whether quoted or not, `288` is decimal, and `"440"` is octal.
 
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::Value;
 use crate::view::View;
 
-/// Permission bits, with set-id and sticky bits.
+/// Maximum mode: all permission bits plus setuid, setgid and sticky.
 const MAX_MODE: u32 = 0o7777;
 
-/// The mode's bits.
+/// Parses a file mode.
 pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
     let text = view.str()?;
     let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
@@ -19,11 +19,14 @@ pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
     };
     match parsed {
         Ok(mode) if mode <= MAX_MODE && !text.starts_with('+') => Ok(mode),
-        _ => Err(view.error(format!("invalid mode \"{text}\": want octal digits such as 0440"))),
+        _ => {
+            Err(view
+                .error(format!("invalid mode \"{text}\": expected an octal value such as 0440")))
+        }
     }
 }
 
-/// Warns of `mode: 440`, which is decimal for 0670 and rarely meant.
+/// Warns about values such as `mode: 440`, which is decimal (octal 0670) and usually unintended.
 pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
     let Some(view) = item.get("mode") else { return };
     let Some(text) = view.node.scalar() else { return };
@@ -31,7 +34,7 @@ pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
     if octal_digits && !text.starts_with('0') && !is_quoted(&view) {
         let bits = parse(&view).unwrap_or_default();
         let message =
-            format!("{text} is decimal, and is the octal 0{bits:o}: write 0{text} for octal");
+            format!("{text} is parsed as decimal (octal 0{bits:o}): use 0{text} for octal");
         report.warn(&view.node.position, &view.path, message);
     }
 }

@@ -1,4 +1,4 @@
-//! A service's mounts: `volumes` in their long form, and `tmpfs`.
+//! Conversion of service mounts: `volumes` in long syntax, and `tmpfs`.
 
 use swarm_api::mount::{Type, check_tmpfs_option, parse_csv};
 use swarm_api::{Mount, docker_socket, template};
@@ -9,13 +9,13 @@ use crate::diagnostic::Diagnostic;
 use crate::stack::NAMESPACE_LABEL;
 use crate::view::View;
 
-/// Path of shared memory.
+/// Mount point of the shared memory filesystem.
 const SHARED_MEMORY: &str = "/dev/shm";
-/// Placeholder for a path in the text that the parser of mounts reads, because a path may contain a comma.
+/// Placeholder passed to the CSV mount parser instead of the real path, which may contain commas.
 const PLACEHOLDER_PATH: &str = "/x";
 
 impl<'a> Converter<'a> {
-    /// Sorted by target.
+    /// Returns the service's mounts, sorted by target.
     pub fn mounts(&mut self, service: &View<'a>) -> Vec<Mount> {
         let mut mounts = Vec::new();
         for item in self.report.list(service, "volumes") {
@@ -33,8 +33,8 @@ impl<'a> Converter<'a> {
         }
         let has_shm_mount = mounts.iter().any(|mount| mount.target == SHARED_MEMORY);
         if let Some(view) = service.get("shm_size").filter(|_| has_shm_mount) {
-            // Docker Swarm supports only the mount, so many files have both.
-            let message = "ignored: the service mounts /dev/shm itself";
+            // Docker Swarm only supports the explicit mount, so many files specify both.
+            let message = "ignored: the service already mounts /dev/shm";
             self.report.warn(&view.node.position, &view.path, message);
         } else if let Some(size) = self.report.field(service, "shm_size", View::size) {
             let target = SHARED_MEMORY.to_owned();
@@ -49,7 +49,7 @@ impl<'a> Converter<'a> {
         mounts
     }
 
-    /// Warns once about mounts of Docker's API, unless the file sets the access.
+    /// Warns once per stack about a Docker socket mount, unless the service sets an explicit access level.
     fn warn_docker_socket(&mut self, service: &View<'a>, item: &View<'a>) {
         let has_access_level =
             service.get("deploy").is_some_and(|deploy| deploy.get(DOCKER_SOCKET).is_some());
@@ -57,8 +57,9 @@ impl<'a> Converter<'a> {
             return;
         }
         self.warned_docker_socket = true;
-        let message = "whoever gets in there has Docker's API of this cluster, and with it every \
-                       node: if looking is enough, set deploy.x-docker-socket to read-only";
+        let message = "this mount grants full access to the cluster's Docker API and therefore \
+         to every \
+             node: set deploy.x-docker-socket to read-only if write access is not required";
         self.report.warn(&item.node.position, &item.path, message);
     }
 
@@ -78,7 +79,7 @@ impl<'a> Converter<'a> {
                 template::check(&mount.source).map_err(|error| item.error(error))?;
             }
             Type::Tmpfs if source.is_empty() => {}
-            Type::Tmpfs => return Err(item.error("a tmpfs mount has no source")),
+            Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
         }
         if let Some(labels) = labels {
             mount.volume_labels.extend(labels.pairs()?);
@@ -88,9 +89,8 @@ impl<'a> Converter<'a> {
 
     fn bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Diagnostic> {
         if source.contains(":\\") || source.contains(":/") {
-            return Err(
-                item.error(format!("invalid bind source \"{source}\": want a path of a node"))
-            );
+            return Err(item
+                .error(format!("invalid bind source \"{source}\": expected a path on the node")));
         }
         if !source.starts_with('/') {
             self.context.check_access().map_err(|error| {
@@ -99,7 +99,10 @@ impl<'a> Converter<'a> {
         }
         let path = self.context.resolve_path(source);
         path.to_str().map(str::to_owned).ok_or_else(|| {
-            item.error(format!("the path of \"{source}\" is not UTF-8: {}", path.display()))
+            item.error(format!(
+                "bind source \"{source}\" resolves to a path that is not valid UTF-8: {}",
+                path.display()
+            ))
         })
     }
 
@@ -110,10 +113,12 @@ impl<'a> Converter<'a> {
         mount: &mut Mount,
     ) -> Result<(), Diagnostic> {
         let undefined = || {
-            item.error(format!("undefined volume \"{key}\": declare it under volumes at the top"))
+            item.error(format!(
+                "undefined volume \"{key}\": declare it in the top-level volumes section"
+            ))
         };
         let volume = self.top_level("volumes", key).ok_or_else(undefined)?;
-        // Problems of the volume itself are reported by `volumes`.
+        // Errors in the volume definition are reported by `check_volumes`.
         let text = |key: &str| volume.get(key).and_then(|view| view.text().ok());
         let pairs = |key: &str| volume.get(key).and_then(|view| view.pairs().ok());
         let external = volume.get("external").is_some_and(|view| view.boolean() == Ok(true));
@@ -130,7 +135,7 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// The options as `--mount` has them.
+/// Converts a long-syntax mount to `--mount` fields.
 fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagnostic> {
     let kind =
         item.get("type").ok_or_else(|| item.error("type is required: volume, bind or tmpfs"))?;
@@ -175,7 +180,7 @@ fn csv_field(key: &str, value: &str, view: &View<'_>) -> Result<String, Diagnost
     }
 }
 
-/// `/run:size=64m,mode=1777,exec`
+/// Parses a `tmpfs` entry such as `/run:size=64m,mode=1777,exec`.
 fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
     let text = item.str()?;
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
@@ -184,15 +189,15 @@ fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             None if option == "ro" => fields.push("readonly=true".into()),
-            // These are the defaults, and the last option counts.
+            // These options are the defaults. The last option takes precedence.
             None if ["rw", "nosuid", "nodev"].contains(&option) => {}
             None if option == "noexec" => extra_options.retain(|other| other != "exec"),
             Some((key @ ("size" | "mode"), value)) => fields.push(format!("tmpfs-{key}={value}")),
             _ => {
                 check_tmpfs_option(option).map_err(|_| {
                     item.error(format!(
-                        "\"{text}\": \"{option}\" is not supported: want size, mode, uid, gid, \
-                         exec or ro"
+                        "\"{text}\": \"{option}\" is not supported: expected size, mode, uid, \
+                         gid, exec or ro"
                     ))
                 })?;
                 extra_options.push(option.to_owned());
@@ -212,7 +217,7 @@ fn parse_target(target: &View<'_>) -> Result<String, Diagnostic> {
         return Ok(text.to_owned());
     }
     let is_drive = text.contains(":/");
-    let hint = "; a one-letter name reads as a Windows drive: use the long form";
+    let hint = "; a single-letter name is interpreted as a Windows drive: use the long syntax";
     let hint = if is_drive { hint } else { "" };
     Err(target.error(format!("the target \"{text}\" must be an absolute path{hint}")))
 }

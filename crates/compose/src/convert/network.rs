@@ -1,4 +1,4 @@
-//! Networks, and the volumes' own section.
+//! Conversion of the top-level `networks` and `volumes` sections.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::node::Entry;
 use crate::stack::StackNetwork;
 use crate::view::View;
 
-/// The network of services that name none.
+/// Key of the network used by services that do not list any networks.
 pub const DEFAULT_NETWORK: &str = "default";
-/// Options of an overlay network that have an effect. Others are ignored, as Docker does.
+/// Supported overlay driver options. As in Docker, any other option is ignored.
 const OVERLAY_OPTIONS: [&str; 3] = ["encrypted", "mtu", "com.docker.network.driver.mtu"];
 
 impl<'a> Converter<'a> {
-    /// The networks that services use, sorted by key. Must be called after `services`.
+    /// Returns the networks used by services, sorted by key. Must be called after `services`.
     pub fn networks(&mut self) -> Vec<StackNetwork> {
         let mut networks = Vec::new();
         for (entry, view) in self.report.map(&self.root.clone(), "networks") {
@@ -32,12 +32,12 @@ impl<'a> Converter<'a> {
         networks
     }
 
-    /// The name of the network `key`, if the file declares it.
+    /// Returns the cluster name of the network `key`, or `None` if it is undefined.
     pub fn network_name(&mut self, key: &str) -> Option<String> {
         let Some(view) = self.top_level("networks", key) else {
             return (key == DEFAULT_NETWORK).then(|| super::scoped_name(self.stack, key, None));
         };
-        // Problems of the network itself are reported by `networks`.
+        // Errors in the network definition are reported by `networks`.
         let explicit_name = view.get("name").and_then(|name| name.text().ok());
         if self.is_external(key) {
             Some(explicit_name.unwrap_or_else(|| key.to_owned()))
@@ -46,7 +46,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Whether the network is external.
+    /// Returns whether the network `key` is external.
     pub fn is_external(&self, key: &str) -> bool {
         let external = self.top_level("networks", key).and_then(|view| view.get("external"));
         external.is_some_and(|external| external.boolean() == Ok(true))
@@ -59,7 +59,7 @@ impl<'a> Converter<'a> {
         self.check_name(entry, view, &meta, name::validate_network);
         if !meta.external && name::is_node_network(&meta.name) {
             let name = &meta.name;
-            let message = format!("the network \"{name}\" exists already: say external: true");
+            let message = format!("network \"{name}\" is predefined: set external: true");
             self.report_error(entry, view, message);
         }
         if meta.external {
@@ -70,14 +70,14 @@ impl<'a> Converter<'a> {
         let report = &mut *self.report;
         report.field(view, "driver", check_network_driver);
         if let Some(driver) = view.get("driver").filter(|v| v.str() == Ok(Driver::Bridge.name())) {
-            let message = "taken for overlay: services reach each other on all nodes";
+            let message = "treated as overlay so that services can communicate across nodes";
             report.warn(&driver.node.position, &driver.path, message);
         }
         report.field(view, "enable_ipv4", |v| v.require_boolean(true));
         let mut options = report.field(view, "driver_opts", driver_options).unwrap_or_default();
         if let Some(view) = view.get("driver_opts") {
             for key in options.keys().filter(|key| !OVERLAY_OPTIONS.contains(&key.as_str())) {
-                let message = format!("{key} is ignored: want encrypted or mtu");
+                let message = format!("{key} is ignored: expected encrypted or mtu");
                 report.warn(&view.node.position, &view.path, message);
             }
         }
@@ -127,12 +127,12 @@ impl<'a> Converter<'a> {
         StackNetwork { key: DEFAULT_NETWORK.into(), name, external: false, spec }
     }
 
-    /// Checks the volumes' section; a volume itself is made by the node that first mounts it.
+    /// Validates the `volumes` section. Each volume is created later by the node that first mounts it.
     pub fn check_volumes(&mut self) {
         for (entry, view) in self.report.map(&self.root.clone(), "volumes") {
             let create_keys = ["driver", "driver_opts", "labels"];
             let meta = self.object_meta(entry, &view, &create_keys, ExternalConflict::Reject);
-            // Placeholders in the name are filled in by the node for each task.
+            // The node expands template placeholders in the name for each task.
             match template::mask_placeholders(&meta.name) {
                 Ok(outline) => {
                     if let Err(error) = name::validate_volume(&outline) {
@@ -154,13 +154,13 @@ fn check_network_driver(view: &View<'_>) -> Result<(), Diagnostic> {
     match view.str()? {
         "overlay" | "bridge" => Ok(()),
         other => Err(view.error(format!(
-            "a stack's networks are made with the driver overlay, not \"{other}\": remove driver, \
-             or make the network with 'swarmctl network create' and say external: true"
+            "stack networks must use the overlay driver, not \"{other}\": remove driver, or \
+             create the network with 'swarmctl network create' and set external: true"
         ))),
     }
 }
 
-/// The driver's options. `encrypted` may be any boolean word.
+/// Parses the driver options. `encrypted` accepts any boolean spelling.
 fn driver_options(view: &View<'_>) -> Result<BTreeMap<String, String>, Diagnostic> {
     let mut options = view.pairs()?;
     if let (Some(raw_value), Some(value)) = (view.get("encrypted"), options.get_mut("encrypted"))

@@ -1,4 +1,4 @@
-//! The ports that services publish.
+//! Conversion of published ports.
 
 use swarm_api::{PortConfig, port};
 
@@ -6,19 +6,19 @@ use super::Converter;
 use crate::diagnostic::{Diagnostic, Position};
 use crate::view::View;
 
-/// A publish mode that some manuals name; it is the default one.
+/// Alias for the default `ingress` publish mode, used in some documentation.
 const OVERLAY: &str = "overlay";
 
-/// A port of a service that was read already.
+/// A previously converted port, retained for conflict detection.
 pub struct PublishedPort {
-    /// Path of the service: `services.web`.
+    /// Path of the service, such as `services.web`.
     service: String,
     position: Position,
     port: PortConfig,
 }
 
 impl<'a> Converter<'a> {
-    /// The ports, sorted so that their order in the file has no effect.
+    /// Returns the service's ports, sorted so that the spec does not depend on their order in the file.
     pub fn ports(&mut self, service: &View<'a>) -> Vec<PortConfig> {
         let mut ports = Vec::new();
         for item in self.report.list(service, "ports") {
@@ -26,7 +26,7 @@ impl<'a> Converter<'a> {
                 self.report.warn(
                     &mode.node.position,
                     &mode.path,
-                    "\"overlay\" is taken for ingress",
+                    "\"overlay\" is treated as ingress",
                 );
             }
             for port in self.report.record(parse_port(&item)).unwrap_or_default() {
@@ -38,7 +38,7 @@ impl<'a> Converter<'a> {
         ports
     }
 
-    /// Refuses a port that this or another service of the file has already.
+    /// Reports an error if `port` conflicts with a port published by any service in the file.
     fn check_conflict(&mut self, service: &View<'a>, item: &View<'a>, port: &PortConfig) {
         if port.published == 0 {
             return;
@@ -53,7 +53,7 @@ impl<'a> Converter<'a> {
             };
             conflicts(&other.port, port)
         });
-        // A range is one item with many ports, the first of which says enough.
+        // A range expands to many ports; report only its first conflict.
         let already_reported = || {
             self.report.errors.last().is_some_and(|last| last.position.as_ref() == Some(position))
         };
@@ -62,7 +62,7 @@ impl<'a> Converter<'a> {
         {
             let (number, protocol) = (port.published, port::protocol_name(port.protocol()));
             self.report.errors.push(item.error(format!(
-                "port {number}/{protocol} is published by {} already ({}): publish another one",
+                "port {number}/{protocol} is already published by {} ({}): choose a different port",
                 other.service, other.position
             )));
         }
@@ -71,14 +71,14 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// One port, or one for each number of a published range.
+/// Parses a long-syntax port. A published range yields one entry per port number.
 fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     item.entries()?;
     let mut fields = Vec::new();
     for key in ["target", "published", "protocol", "mode", "host_ip", "x-proxy"] {
         let Some(view) = item.get(key) else { continue };
         let value = view.str()?;
-        // The cluster chooses a port that is 0.
+        // Port 0 is allocated by the cluster.
         if key == "published" && (value == "0" || value.contains('-')) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! `deploy.resources`.
+//! Conversion of `deploy.resources`.
 
 use swarm_api::{GenericResource, ResourceRequirements, Resources, resource};
 

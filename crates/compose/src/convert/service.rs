@@ -1,4 +1,4 @@
-//! Services: the spec around the container.
+//! Conversion of services to service specs.
 
 use std::sync::LazyLock;
 
@@ -13,12 +13,12 @@ use crate::node::{Entry, Node, Value};
 use crate::stack::{IMAGE_LABEL, NAMESPACE_LABEL, StackService};
 use crate::view::View;
 
-/// An empty section, in place of one that a service does not have.
+/// Null node substituted for a missing section.
 static EMPTY_SECTION: LazyLock<Node> =
     LazyLock::new(|| Node::new(Value::Null, &Position { file: "".into(), line: 1, column: 1 }));
 
 impl<'a> Converter<'a> {
-    /// Sorted by key.
+    /// Converts all services, sorted by dependency order and then by key.
     pub fn services(&mut self) -> Vec<StackService> {
         let mut services: Vec<StackService> = Vec::new();
         self.completion_deps = self.find_completion_deps();
@@ -38,7 +38,7 @@ impl<'a> Converter<'a> {
         }
         let build = self.build(view);
         if view.get("image").is_none() && build.is_none() {
-            self.report_error(entry, view, "no image specified: name one with image");
+            self.report_error(entry, view, "no image specified: set the image key");
         }
         let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
         self.report.record(deploy.entries());
@@ -46,7 +46,7 @@ impl<'a> Converter<'a> {
         if let Some(container) =
             task.container.as_mut().filter(|container| container.image.is_empty())
         {
-            // As `compose build` calls it.
+            // Use the same default image name as `docker compose build`.
             container.image = format!("{}-{}", self.stack, entry.key).to_lowercase();
         }
         let mut labels = self.report.field(&deploy, "labels", View::pairs).unwrap_or_default();
@@ -91,7 +91,7 @@ impl<'a> Converter<'a> {
         if network_mode.is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "host"))
             && !ports.is_empty()
         {
-            let message = "ports are discarded: the container has its node's own";
+            let message = "published ports are discarded when using host network mode";
             self.report.warn(&view.node.position, &format!("{}.ports", view.path), message);
             ports.clear();
         }

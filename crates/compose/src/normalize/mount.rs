@@ -1,4 +1,4 @@
-//! A service's volumes: `data:/data:ro` becomes its long form.
+//! Normalizes short volume syntax such as `data:/data:ro`.
 
 use swarm_api::mount::Type;
 
@@ -18,12 +18,14 @@ pub fn normalize(
             match option.as_str() {
                 "cached" | "delegated" | "consistent" => {}
                 "z" | "Z" => {
-                    let message = format!("\"{option}\" is ignored: mounts are not labelled");
+                    let message =
+                        format!("\"{option}\" is ignored: SELinux labeling is not supported");
                     report.warn(&item.node.position, &item.path, message);
                 }
                 _ => {
                     return Err(item.error(format!(
-                        "\"{text}\": unknown option \"{option}\": want ro, rw, nocopy or [r]slave"
+                        "\"{text}\": unknown option \"{option}\": expected ro, rw, nocopy or \
+                         [r]slave"
                     )));
                 }
             }

@@ -1,4 +1,4 @@
-//! A service's ports: `8080:80/udp` becomes its long form, a range one item per port.
+//! Normalizes short port syntax such as `8080:80/udp`. A range expands to one item per port.
 
 use swarm_api::port;
 
@@ -11,7 +11,7 @@ pub fn normalize(
     view: &View<'_>,
     normalizer: &mut Normalizer<'_>,
 ) -> Result<Option<Value>, Diagnostic> {
-    // Each range is short; a file may have many of them.
+    // Limit the total as well: each range is bounded, but a file can contain many ranges.
     let mut count = 0;
     expand_strings(view, normalizer, |item, text, _| {
         let ports = port::parse_short(text).map_err(|error| item.error(error))?;

@@ -1,13 +1,13 @@
-//! Writes the table as a document for users.
+//! Generates the user documentation from the schema.
 
 use std::fmt::Write;
 
 use super::{Key, Status, keys};
 
-/// Text above the table.
+/// Markdown that precedes the table.
 const INTRODUCTION: &str = include_str!("introduction.md");
 
-/// The support matrix, as in `docs/compose.md`.
+/// Renders the support matrix published as `docs/compose.md`.
 pub fn support_matrix() -> String {
     let mut text = INTRODUCTION.to_owned();
     for Key { path, status, note } in keys() {
@@ -15,7 +15,7 @@ pub fn support_matrix() -> String {
             Status::Supported => "yes",
             Status::Ignored => "ignored",
             Status::Silent => "no effect",
-            Status::Unsupported => "**refused**",
+            Status::Unsupported => "**unsupported**",
         };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "| `{path}` | {status} | {note} |");
@@ -27,7 +27,7 @@ pub fn support_matrix() -> String {
 mod tests {
     use expect_test::expect_file;
 
-    /// `UPDATE_EXPECT=1` writes it anew.
+    /// Run with `UPDATE_EXPECT=1` to regenerate the document.
     #[test]
     fn support_matrix_is_up_to_date() {
         expect_file!["../../../../docs/compose.md"].assert_eq(&super::support_matrix());

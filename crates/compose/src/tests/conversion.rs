@@ -1,4 +1,4 @@
-//! From a service's keys to its spec.
+//! Tests for converting service keys to specs.
 
 use swarm_api::mount::Type;
 use swarm_api::service_spec::Mode;
@@ -53,7 +53,7 @@ fn creates_only_used_networks_or_default() {
     assert_eq!(actual, [("shop_front", false), ("real", true)]);
 }
 
-/// `{"stack": "shop", "network": "back"}` and its kin are cases of the format's conformance suite.
+/// `{"stack": "shop", "network": "back"}` and similar cases are from the Compose conformance suite.
 #[test]
 fn explicit_name_overrides_stack_prefix() {
     assert_eq!(scoped_name("shop", "back", None), "shop_back");
@@ -157,8 +157,8 @@ fn converts_reference_names_targets_and_modes() {
     let stack = load_text(&with_lines("secrets: [{source: key, mode: 440}]")).unwrap();
     assert_eq!(
         stack.warnings,
-        ["<stdin>:4:35: services.web.secrets.mode: 440 is decimal, and is the octal 0670: \
-             write 0440 for octal"]
+        ["<stdin>:4:35: services.web.secrets.mode: 440 is parsed as decimal (octal 0670): \
+             use 0440 for octal"]
     );
 }
 
@@ -206,10 +206,10 @@ fn converts_all_healthcheck_forms() {
     assert!(
         errors("healthcheck: {test: a, disable: true}").ends_with("can't be set at the same time")
     );
-    assert!(errors("healthcheck: {test: [curl, x]}").contains("want a text for the shell"));
+    assert!(errors("healthcheck: {test: [curl, x]}").contains("expected a shell command string"));
 }
 
-/// `cap_add: [ALL, CAP_NET_ADMIN]` is a case of the format's conformance suite.
+/// `cap_add: [ALL, CAP_NET_ADMIN]` is from the Compose conformance suite.
 #[test]
 fn normalizes_capabilities() {
     for (lines, add, drop) in [
@@ -242,8 +242,8 @@ fn parses_security_options_and_loads_seccomp_profile() {
 fn warns_once_per_service_about_reduced_isolation() {
     let warnings = |lines: &str| load_text(&with_lines(lines)).unwrap().warnings;
     let text = "security_opt: ['seccomp=unconfined', 'apparmor:unconfined']\nuserns_mode: host";
-    let expected = "services.web: the service is less confined than others: seccomp=unconfined, \
-                apparmor=unconfined, userns_mode: host";
+    let expected = "services.web: service runs with reduced isolation: seccomp=unconfined, \
+         apparmor=unconfined, userns_mode: host";
     let actual = warnings(text);
     assert!(actual.len() == 1 && actual[0].ends_with(expected), "{actual:?}");
     assert_eq!(warnings("security_opt: [no-new-privileges]\nuserns_mode: private"), [""; 0]);
@@ -253,7 +253,7 @@ fn as_strings(values: Vec<&str>) -> Vec<String> {
     values.into_iter().map(str::to_owned).collect()
 }
 
-/// `restart: "no"` is a case of the format's conformance suite.
+/// `restart: "no"` is from the Compose conformance suite.
 #[test]
 fn restart_mapping_matches_docker() {
     for (lines, expected) in [
@@ -287,7 +287,7 @@ fn converts_modes_and_replicas() {
     assert_eq!(replicas("scale: 0"), Some(0));
     assert_eq!(replicas("deploy: {mode: global}"), None);
     assert!(errors("deploy: {mode: global, replicas: 2}").contains("only be used with replicated"));
-    assert!(errors("scale: 2\ndeploy: {replicas: 3}").ends_with("keep one"));
+    assert!(errors("scale: 2\ndeploy: {replicas: 3}").ends_with("remove one of them"));
 }
 
 #[test]
@@ -323,13 +323,13 @@ fn sorts_services_after_their_dependencies() {
         ("shop_cache".to_owned(), DependencyCondition::ServiceStarted),
     ];
     assert_eq!(dependencies, expected);
-    // What others wait for to complete does not run for ever.
+    // A service that is required to complete defaults to job mode.
     assert!(matches!(stack.services[2].spec.mode, Some(Mode::ReplicatedJob(_))));
 }
 
 #[test]
 fn rejects_unsatisfiable_dependencies() {
-    assert!(errors("depends_on: [web]").contains("depends_on leads in a circle: web"));
+    assert!(errors("depends_on: [web]").contains("circular dependency in depends_on: web"));
     assert!(errors("depends_on: {web: {condition: ready}}").contains("must be one of"));
 }
 
@@ -389,7 +389,7 @@ fn validates_deploy_extension_keys() {
         ("x-autoscale: {max: 3}", "x-autoscale: cpu is required"),
         ("x-autoscale: {max: 3, cpu: 70}", "must be from 1% to 1000%, such as 70%, not \"70\""),
         ("mode: global, x-autoscale: {max: 3, cpu: 70%}", "can only be used with replicated mode"),
-        ("x-priority: high", "must be a whole number from -2147483648 to 2147483647, not \"high\""),
+        ("x-priority: high", "must be an integer from -2147483648 to 2147483647, not \"high\""),
     ] {
         let error = load_deploy(deploy).unwrap_err();
         assert!(error.contains(expected), "{deploy}: {error}");

@@ -1,18 +1,18 @@
-//! Holds the conversion to the table: every supported key is read, and is read with care.
+//! Verifies the conversion against the schema: every supported key must have an effect and must be validated.
 
 use std::collections::BTreeSet;
 
 use super::*;
 use crate::node::Entry;
 
-/// Has every supported key, each with a value that is not its default.
+/// Sample file that sets every supported key to a non-default value.
 const SAMPLE: &str = include_str!("sample.yaml");
 
-/// Keys that can only say what is so anyway; a wrong value is still refused.
+/// Keys that only accept the default behavior. Invalid values must still be rejected.
 const DEFAULT_ONLY_KEYS: [&str; 3] =
     ["networks.*.driver", "networks.*.ipam.driver", "networks.*.enable_ipv4"];
 
-/// Where an entry stands: indexes into maps and lists.
+/// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;
 
 fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(String, IndexPath)>) {
@@ -42,7 +42,7 @@ fn walk(node: &Node, pattern: &str, steps: &IndexPath, locations: &mut Vec<(Stri
     }
 }
 
-/// Changes the entry at `steps`.
+/// Applies `edit` to the entry at `steps`.
 fn edit_entry(node: &mut Node, steps: &[usize], edit: &dyn Fn(&mut Vec<Entry>, usize)) {
     match (&mut node.value, steps) {
         (Value::Map(entries), [index]) => edit(entries, *index),
@@ -54,7 +54,7 @@ fn edit_entry(node: &mut Node, steps: &[usize], edit: &dyn Fn(&mut Vec<Entry>, u
     }
 }
 
-/// As `load` does from the tree on: parsing hundreds of variants is what would take the time.
+/// Like `load`, but starts from a parsed tree, because parsing hundreds of variants would be slow.
 fn load_node(context: &LoadContext, node: &Node) -> Result<Stack, ComposeErrors> {
     let mut report = Report::default();
     let mut root = node.clone();
@@ -89,7 +89,7 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
             let inner = Node::new(Value::List(vec![Node::text("x", &position)]), &position);
             entries[index].node = Node::new(Value::List(vec![inner]), &position);
         });
-        assert!(load_node(&context, &broken).is_err(), "{pattern} takes [[x]]");
+        assert!(load_node(&context, &broken).is_err(), "{pattern} should reject [[x]]");
     }
     for key in keys().filter(|key| key.status == Status::Supported) {
         assert!(

@@ -1,8 +1,8 @@
-//! Bad input: each problem with its file, line and column, and with what to do.
+//! Tests that invalid input is reported with its file, line, column and a hint.
 
 use super::*;
 
-/// `errors` of the lines, which must be this one.
+/// Asserts that `lines` produces exactly the error `expected`.
 fn assert_error(lines: &str, expected: &str) {
     assert_eq!(errors(lines), expected, "{lines}");
 }
@@ -14,18 +14,18 @@ fn rejects_wrong_value_types_with_position() {
         ("command: {a: b}", "4:14: services.web.command: must be a list, not a map"),
         (
             "environment: [{A: 1}]",
-            "4:19: services.web.environment: must be a text such as KEY=value, not a map",
+            "4:19: services.web.environment: must be a string such as KEY=value, not a map",
         ),
         ("user: [a]", "4:11: services.web.user: must be a string, not a list"),
-        ("environment: x", "4:18: services.web.environment: must be a map, not a single value"),
+        ("environment: x", "4:18: services.web.environment: must be a map, not a scalar"),
         (
             "deploy: {replicas: two}",
-            "4:24: services.web.deploy.replicas: must be a whole number from 0 to 1000000, not \
+            "4:24: services.web.deploy.replicas: must be an integer from 0 to 1000000, not \
              \"two\"",
         ),
         (
             "deploy: {replicas: -1}",
-            "4:24: services.web.deploy.replicas: must be a whole number from 0 to 1000000, not \
+            "4:24: services.web.deploy.replicas: must be an integer from 0 to 1000000, not \
              \"-1\"",
         ),
         (
@@ -72,19 +72,19 @@ fn rejects_invalid_values_with_position() {
         ),
         (
             "platform: linux",
-            "4:15: services.web.platform: invalid platform \"linux\": want os/arch, such as \
+            "4:15: services.web.platform: invalid platform \"linux\": expected os/arch, such as \
              linux/amd64",
         ),
         (
             "entrypoint: []",
-            "4:17: services.web.entrypoint: the image's entrypoint is cleared, and so is its \
-             command: give a command",
+            "4:17: services.web.entrypoint: command is required: an empty entrypoint also \
+             clears the image's command",
         ),
         (
             "command: []",
-            "4:14: services.web.command: what the image says cannot be cleared: remove the key",
+            "4:14: services.web.command: cannot clear the image's command: remove the key",
         ),
-        ("command: \"a 'b\"", "4:14: services.web.command: \"a 'b\": a quote is not closed"),
+        ("command: \"a 'b\"", "4:14: services.web.command: \"a 'b\": unterminated quote"),
         (
             "hostname: \"{{.Nope}}\"",
             "4:15: services.web.hostname: unknown placeholder {{.Nope}}: want .Service.ID, \
@@ -95,7 +95,7 @@ fn rejects_invalid_values_with_position() {
         ("dns: here", "4:10: services.web.dns: invalid address \"here\""),
         (
             "extra_hosts: [\"h:gateway\"]",
-            "4:19: services.web.extra_hosts: invalid host \"h:gateway\": want name=address or \
+            "4:19: services.web.extra_hosts: invalid host \"h:gateway\": expected name=address or \
              name=host-gateway",
         ),
         (
@@ -104,7 +104,7 @@ fn rejects_invalid_values_with_position() {
         ),
         (
             "ulimits: {nofile: lots}",
-            "4:23: services.web.ulimits.nofile: must be a whole number, or -1 for no limit, not \
+            "4:23: services.web.ulimits.nofile: must be an integer, or -1 for no limit, not \
              \"lots\"",
         ),
         (
@@ -154,18 +154,18 @@ fn reports_invalid_mounts() {
     for (lines, expected) in [
         (
             "volumes: [\"nope:/n\"]",
-            "undefined volume \"nope\": declare it under volumes at the top",
+            "undefined volume \"nope\": declare it in the top-level volumes section",
         ),
         (
             "volumes: [\"data:/d:r0\"]",
-            "\"data:/d:r0\": unknown option \"r0\": want ro, rw, nocopy or [r]slave",
+            "\"data:/d:r0\": unknown option \"r0\": expected ro, rw, nocopy or [r]slave",
         ),
         ("volumes: [\":/d\"]", "invalid spec: :/d: empty section between colons"),
         ("volumes: [\"data:d\"]", "the target \"d\" must be an absolute path"),
         (
             "volumes: [\"v:/data\"]",
-            "the target \"v:/data\" must be an absolute path; a one-letter name reads as a \
-             Windows drive: use the long form",
+            "the target \"v:/data\" must be an absolute path; a single-letter name is \
+             interpreted as a Windows drive: use the long syntax",
         ),
         (
             "volumes: [{type: volume, source: data, target: /d, bind: {propagation: slave}}]",
@@ -181,10 +181,13 @@ fn reports_invalid_mounts() {
         ),
         ("volumes: [{source: data, target: /d}]", "type is required: volume, bind or tmpfs"),
         ("volumes: [{type: bind, target: /d}]", "source is required for a bind mount"),
-        ("volumes: [{type: tmpfs, source: x, target: /d}]", "a tmpfs mount has no source"),
+        (
+            "volumes: [{type: tmpfs, source: x, target: /d}]",
+            "source is not supported for tmpfs mounts",
+        ),
         (
             "tmpfs: \"/run:suid\"",
-            "\"/run:suid\": \"suid\" is not supported: want size, mode, uid, gid, exec or ro",
+            "\"/run:suid\": \"suid\" is not supported: expected size, mode, uid, gid, exec or ro",
         ),
         ("tmpfs: [/run, \"/run:size=1m\"]", "duplicate mount target /run"),
         ("tmpfs: /d\nvolumes: [\"data:/d\"]", "duplicate mount target /d"),
@@ -199,26 +202,24 @@ fn reports_invalid_object_references() {
     for (lines, expected) in [
         (
             "networks: [nope]",
-            "4:16: services.web.networks.nope: undefined network \"nope\": declare it under \
-             networks at the top",
+            "4:16: services.web.networks.nope: undefined network \"nope\": declare it in the \
+             top-level networks section",
         ),
         (
             "secrets: [nope]",
-            "4:15: services.web.secrets.source: undefined secret \"nope\": declare it under \
-             secrets at the top",
+            "4:15: services.web.secrets.source: undefined secret \"nope\": declare it in the \
+             top-level secrets section",
         ),
         (
             "configs: [{source: nope}]",
-            "4:24: services.web.configs.source: undefined config \"nope\": declare it under \
-             configs at the top",
+            "4:24: services.web.configs.source: undefined config \"nope\": declare it in the \
+             top-level configs section",
         ),
-        (
-            "secrets: [key, {source: key}]",
-            "4:20: services.web.secrets: two of them have the target \"key\"",
-        ),
+        ("secrets: [key, {source: key}]", "4:20: services.web.secrets: duplicate target \"key\""),
         (
             "secrets: [{source: key, mode: \"9\"}]",
-            "4:35: services.web.secrets.mode: invalid mode \"9\": want octal digits such as 0440",
+            "4:35: services.web.secrets.mode: invalid mode \"9\": expected an octal value such \
+             as 0440",
         ),
     ] {
         assert_error(lines, &format!("<stdin>:{expected}"));
@@ -228,7 +229,7 @@ fn reports_invalid_object_references() {
 #[test]
 fn service_requires_valid_image() {
     let message = load_text("services:\n  web: {init: true}\n").unwrap_err().to_string();
-    assert_eq!(message, "<stdin>:2:3: services.web: no image specified: name one with image");
+    assert_eq!(message, "<stdin>:2:3: services.web: no image specified: set the image key");
     let message = load_text("services:\n  web: {image: UPPER}\n").unwrap_err().to_string();
     assert_eq!(
         message,
@@ -241,7 +242,7 @@ fn service_requires_valid_image() {
 fn top_level_service_error_includes_hint() {
     assert_eq!(
         load_text("web: {image: i}\n").unwrap_err().to_string(),
-        "<stdin>:1:1: web: unknown key: put it under services at the top if it is a service"
+        "<stdin>:1:1: web: unknown key: services must be defined under the top-level services key"
     );
 }
 
@@ -255,7 +256,7 @@ fn rejects_invalid_names_and_empty_stack() {
     assert!(message.starts_with("invalid stack name: "), "{message}");
     assert_eq!(
         load_text("x-a: 1\n").unwrap_err().to_string(),
-        "there are no services in the compose file"
+        "compose file does not define any services"
     );
 }
 
@@ -271,13 +272,14 @@ fn reports_interpolation_errors_and_warnings_with_position() {
          escape any $ with another $",
     );
     let message = load_text("services:\n  web: {image: \"i:${NOPE}\"}\n").unwrap_err().to_string();
-    assert!(message.ends_with(" (the variable NOPE is not set)"), "{message}");
+    assert!(message.ends_with(" (variable NOPE is not set)"), "{message}");
     let stack = load_text(&with_lines("user: $NOPE\nhostname: $TAG-b")).unwrap();
     assert_eq!(
         stack.warnings,
         [
-            "<stdin>:4:11: services.web.user: the variable NOPE is not set: it is left empty",
-            "<stdin>:5:15: services.web.hostname: \"$TAG-b\" is read as \"${TAG-b}\": use braces",
+            "<stdin>:4:11: services.web.user: variable NOPE is not set: defaulting to an empty \
+             string",
+            "<stdin>:5:15: services.web.hostname: \"$TAG-b\" is parsed as \"${TAG-b}\": use braces",
         ]
     );
 }
@@ -330,8 +332,8 @@ fn port_conflict_reports_both_positions() {
     ] {
         assert_eq!(
             load_ports(first, second).unwrap_err().to_string(),
-            "<stdin>:3:25: services.b.ports: port 8080/tcp is published by services.a already \
-             (<stdin>:2:25): publish another one"
+            "<stdin>:3:25: services.b.ports: port 8080/tcp is already published by services.a \
+             (<stdin>:2:25): choose a different port"
         );
     }
     let in_host_mode = "{target: 80, published: 8080, mode: host}";
@@ -339,7 +341,7 @@ fn port_conflict_reports_both_positions() {
     load_ports("\"8080:80\"", "\"8080:80/udp\"").unwrap();
     load_ports("80", "80").unwrap();
     let message = load_ports("\"8080:80\", \"8080:81\"", "80").unwrap_err().to_string();
-    assert!(message.contains("published by services.a already (<stdin>:2:25)"), "{message}");
+    assert!(message.contains("already published by services.a (<stdin>:2:25)"), "{message}");
 }
 
 #[test]
@@ -352,7 +354,8 @@ fn duplicate_name_reports_both_objects() {
     };
     assert_eq!(
         load_text(&text("content: b")).unwrap_err().to_string(),
-        "<stdin>:4:3: configs.b: configs.a (<stdin>:3:3) has the name \"x\" too: choose another one"
+        "<stdin>:4:3: configs.b: name \"x\" is already used by configs.a (<stdin>:3:3): choose \
+         a different name"
     );
     load_text(&text("external: true")).unwrap();
 }
@@ -372,16 +375,16 @@ fn reports_missing_and_invalid_files() {
     ]);
     assert_eq!(
         dir.errors(&["c.yaml"]),
-        "c.yaml:1:38: services.web.env_file.path: cannot read no.env: No such file or directory \
-         (os error 2)\n\
-         c.yaml:2:21: secrets.k.file: cannot read no.txt: No such file or directory (os error 2)"
+        "c.yaml:1:38: services.web.env_file.path: failed to read no.env: No such file or \
+         directory (os error 2)\nc.yaml:2:21: secrets.k.file: failed to read no.txt: No such \
+         file or directory (os error 2)"
     );
     assert_eq!(
         dir.errors(&["d.yaml"]),
-        "d.yaml:1:38: services.web.env_file.path: bad.env: line 2: a name with a blank in it: want \
-         NAME=VALUE"
+        "d.yaml:1:38: services.web.env_file.path: bad.env: line 2: variable name contains \
+         whitespace: expected NAME=VALUE"
     );
-    assert!(dir.errors(&["e.yaml", "f.yaml"]).starts_with("cannot read e.yaml: No such file"));
+    assert!(dir.errors(&["e.yaml", "f.yaml"]).starts_with("failed to read e.yaml: No such file"));
 }
 
 #[test]
@@ -403,7 +406,7 @@ fn enforces_secret_size_limits() {
     fs::write(dir.path("k"), "").unwrap();
     assert!(dir.errors(&["c.yaml"]).contains("must be larger than 0 and less than 512000"));
     fs::write(dir.path("k"), vec![b'x'; 512_001]).unwrap();
-    assert!(dir.errors(&["c.yaml"]).contains("it is larger than 512000 bytes"));
+    assert!(dir.errors(&["c.yaml"]).contains("file is larger than 512000 bytes"));
 }
 
 #[test]
@@ -416,7 +419,7 @@ fn rejects_conflicting_object_options() {
         message.unwrap_err().to_string(),
         "<stdin>:3:3: volumes.vol: conflicting parameters \"external\" and \"driver\" specified: \
          remove one of them\n\
-         <stdin>:4:11: secrets.s: want exactly one of file, environment, external"
+         <stdin>:4:11: secrets.s: expected exactly one of file, environment, external"
     );
 }
 

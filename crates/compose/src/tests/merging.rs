@@ -1,8 +1,8 @@
-//! Several files, and the environment around them.
+//! Tests for merging multiple files and resolving the environment.
 
 use super::*;
 
-/// Merges two texts and shows the service `web`.
+/// Merges two service definitions and returns the resulting `web` node.
 fn merge_service(base: &str, overlay: &str) -> Node {
     let context = LoadContext::isolated();
     let sources = [base, overlay].map(|text| {
@@ -116,7 +116,7 @@ fn process_environment_overrides_dotenv() {
 #[test]
 fn dotenv_error_includes_file_and_line() {
     let dir = TestDir::new(&[("c.yaml", "services: {web: {image: i}}\n"), (".env", "A=1\nB='x\n")]);
-    assert_eq!(dir.errors(&["c.yaml"]), ".env:2:1: a ' is not closed");
+    assert_eq!(dir.errors(&["c.yaml"]), ".env:2:1: unterminated ' quote");
 }
 
 #[test]

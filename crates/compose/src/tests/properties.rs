@@ -1,10 +1,10 @@
-//! Whatever the text, an answer comes: a stack or problems, and never a panic.
+//! Property tests: any input produces a stack or errors, never a panic.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Small documents made of the keys and values that the code knows.
+/// Generates small documents from recognized keys and values.
 fn arb_document() -> impl Strategy<Value = String> {
     let token = prop_oneof![
         Just("services"),

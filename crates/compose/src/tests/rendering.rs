@@ -1,4 +1,4 @@
-//! What `stack config` shows.
+//! Tests for the output of `stack config`.
 
 use expect_test::expect;
 
@@ -126,7 +126,7 @@ fn rendering_rejects_unknown_keys() {
     assert!(render(&[source], &BTreeMap::new(), true).is_err());
 }
 
-/// Every form of a path, and variables that only the file's own `.env` has.
+/// Sample with every path form and with variables defined only in `.env`.
 const RELOCATABLE: &str = "\
 services:
   app:

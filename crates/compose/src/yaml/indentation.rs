@@ -1,10 +1,11 @@
-//! Finds lines with a wrong indentation, which the parser only notices by what it misses there.
+//! Detects invalid indentation, which the YAML parser only reports indirectly as a missing token.
 
-/// The column in which line `number` begins, both counted from 1, if the lines above do not allow one there.
+/// Returns the starting column of line `number` if its indentation is inconsistent with the preceding lines. Lines and
+/// columns start at 1.
 pub fn find_invalid_indent(text: &str, number: usize) -> Option<usize> {
-    // Where the maps and lists began that are still open, the outermost first.
+    // Starting columns of the open maps and lists, outermost first.
     let mut open: Vec<usize> = Vec::new();
-    // Where the key stands whose value is a text of many lines.
+    // Column of the key that introduces the current block scalar.
     let mut block: Option<usize> = None;
     let mut after_value = false;
     for (index, line) in text.lines().enumerate().take(number) {
@@ -29,7 +30,7 @@ pub fn find_invalid_indent(text: &str, number: usize) -> Option<usize> {
     None
 }
 
-/// Where the item of a list begins that stands behind its dash. It may be a list with its first item.
+/// Returns the offset of the item after each leading dash. Nested lists can start on the same line.
 fn item_offsets(content: &str) -> impl Iterator<Item = usize> {
     let mut rest = content;
     std::iter::from_fn(move || {
@@ -39,13 +40,13 @@ fn item_offsets(content: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether the line ends with `|` or `>`, and perhaps how the text is to be read.
+/// Returns whether the line ends with a block scalar header: `|` or `>` with optional indicators.
 fn starts_block_scalar(content: &str) -> bool {
     let last = content.split_whitespace().next_back().unwrap_or_default();
     last.len() <= 3 && last.starts_with(['|', '>'])
 }
 
-/// Whether it is a key with a plain value, under which nothing can stand.
+/// Returns whether the line is a key with a plain value, which cannot have children.
 fn has_value(content: &str) -> bool {
     let value = content.split_once(": ").map(|(_, value)| value.trim_start());
     value.and_then(|value| value.chars().next()).is_some_and(char::is_alphanumeric)

@@ -13,7 +13,7 @@ fn records_key_and_value_positions() {
     let root = parse_ok("a:\n  b: c\n  d:\n    - e\n");
     let b = root.get("a").unwrap().get("b").unwrap();
     assert_eq!((b.position.line, b.position.column), (2, 6));
-    let Value::Map(entries) = &root.get("a").unwrap().value else { panic!("a map") };
+    let Value::Map(entries) = &root.get("a").unwrap().value else { panic!("expected a map") };
     assert_eq!((entries[1].position.line, entries[1].position.column), (3, 3));
 }
 
@@ -53,24 +53,28 @@ fn tags_set_merge_mode() {
 #[test]
 fn errors_include_position() {
     for (text, expected) in [
-        ("a: 1\na: 2\n", "f.yaml:2:1: the key \"a\" stands here twice"),
+        ("a: 1\na: 2\n", "f.yaml:2:1: duplicate key \"a\""),
         (
             "a: 1\n---\nb: 2\n",
-            "f.yaml:3:1: a second document: want one per file, pass each with -c",
+            "f.yaml:3:1: multiple YAML documents are not supported: use one file per document \
+             and pass each with -c",
         ),
-        ("<<: 3\n", "f.yaml:1:5: << wants a map or a list of maps"),
-        ("? [a]\n: b\n", "f.yaml:1:3: a key must be text, not a list"),
+        ("<<: 3\n", "f.yaml:1:5: value of << must be a map or a list of maps"),
+        ("? [a]\n: b\n", "f.yaml:1:3: map key must be a string, not a list"),
         (
             "a: !python/object x\n",
-            "f.yaml:1:19: unknown tag !python/object: want !reset or !override",
+            "f.yaml:1:19: unknown tag !python/object: expected !reset or !override",
         ),
-        ("a: &a [*a]\n", "f.yaml:1:8: an alias stands within its own anchor"),
+        (
+            "a: &a [*a]\n",
+            "f.yaml:1:8: recursive alias: an alias cannot appear inside its own anchor",
+        ),
     ] {
         assert_eq!(parse_error(text), expected, "{text}");
     }
     assert_eq!(
         parse_error("a:\n  b:\n    c: 1\n   d: 2\n"),
-        "f.yaml:4:4: wrong indentation: nothing that it can belong to begins in column 4"
+        "f.yaml:4:4: invalid indentation: column 4 does not match any enclosing block"
     );
     assert!(parse_error("a: [1\nb: 2").starts_with("f.yaml:2:"), "{}", parse_error("a: [1\nb: 2"));
     assert!(
@@ -89,7 +93,7 @@ fn rejects_alias_bomb() {
         text.push_str(&format!("a{level}: &a{level} [{items}]\n"));
     }
     assert!(
-        parse_error(&text).ends_with("aliases expand to too large a document"),
+        parse_error(&text).ends_with("document is too large after expanding aliases"),
         "{}",
         parse_error(&text)
     );
@@ -100,7 +104,7 @@ fn enforces_value_count_limit() {
     let list = |items: usize| format!("a:\n{}", "- x\n".repeat(items));
     assert!(parse_error(&list(100_000)).ends_with("more than 100000 values in one file"));
     let deep = format!("a: {{b: {{c: {{d: [{}]}}}}}}", "x, ".repeat(90_000));
-    assert!(parse_ok(&deep).get("a").is_some(), "each value weighs once, however deep it lies");
+    assert!(parse_ok(&deep).get("a").is_some(), "nested values should be counted only once");
 }
 
 #[test]
@@ -123,7 +127,7 @@ fn enforces_nesting_depth_limit() {
     for level in 1..100 {
         text.push_str(&format!("a{level}: &a{level} [*a{}]\n", level - 1));
     }
-    assert!(parse_error(&text).ends_with("aliases expand to too large a document"));
+    assert!(parse_error(&text).ends_with("document is too large after expanding aliases"));
 }
 
 #[test]

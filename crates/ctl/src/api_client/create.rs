@@ -18,33 +18,33 @@ use crate::private_file::{StagingDir, save};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Flags of `client create`.
+/// Options for `client create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// What the client may do
+    /// Role of the client
     #[arg(long, value_enum)]
     role: Role,
-    /// Stack that an operator is for; repeatable (default: all)
+    /// Restrict an operator to a stack (repeatable, default: all stacks)
     #[arg(long, value_name = "STACK")]
     stack: Vec<String>,
-    /// Additional repository that an operator may run, as NAME or PREFIX*; repeatable
+    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*, repeatable)
     #[arg(long, value_name = "PATTERN")]
     image: Vec<String>,
-    /// How long its certificate lasts, such as 30d or 12h
+    /// Validity period of the certificate (e.g., 30d, 12h)
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
     expires: Duration,
-    /// How the client reaches the cluster, as tcp://HOST[:PORT]; repeatable (default: the addresses of the managers)
+    /// Cluster endpoint for the client (format: tcp://HOST[:PORT], repeatable, default: the manager addresses)
     #[arg(long, value_name = "HOST")]
     endpoint: Vec<Endpoint>,
-    /// Write ca.pem, cert.pem and key.pem into this new folder, instead of one file for 'context import'
-    #[arg(short, long, value_name = "FOLDER")]
+    /// Write ca.pem, cert.pem and key.pem to a new directory instead of an archive for 'context import'
+    #[arg(short, long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Name
+    /// Client name
     #[arg(value_name = "CLIENT")]
     name: String,
 }
 
-/// A duration that may be given in days.
+/// Parses a duration, additionally accepting a number of days such as `30d`.
 fn parse_validity(text: &str) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     match days.and_then(|days| DAY.checked_mul(days)) {
@@ -54,7 +54,7 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
 }
 
 impl CreateFlags {
-    /// Makes a key here, has a manager certify it, and shows the client's id.
+    /// Generates a key locally, requests a certificate from a manager and prints the client ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         swarm_api::name::validate_file(&self.name)?;
         let destination = Destination::prepare(&self)?;
@@ -83,14 +83,14 @@ impl CreateFlags {
                 output::diagnostic(hint);
                 if !is_listening {
                     output::diagnostic(format_args!(
-                        "No manager serves clients yet: start swarmd there with --docker-api-tcp \
-                         0.0.0.0:{DEFAULT_PORT}"
+                        "No manager accepts remote clients yet. Start swarmd on a manager with \
+                         --docker-api-tcp 0.0.0.0:{DEFAULT_PORT}"
                     ));
                 }
                 Ok(())
             }
             Err(error) => {
-                // Nobody has its files, so there must be no such client.
+                // The credentials could not be saved, so remove the client again.
                 let request = RemoveApiClientRequest { client: self.name.clone() };
                 call!(client, remove_api_client, request)?;
                 Err(error)
@@ -99,7 +99,7 @@ impl CreateFlags {
     }
 }
 
-/// Where managers serve clients, and true. If none does, where they would, and false.
+/// Returns the managers' client endpoints and `true`, or their default endpoints and `false` if no manager is listening.
 async fn manager_endpoints(client: &Client) -> Result<(Vec<String>, bool)> {
     let mut managers = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     managers.retain(|node| node.role() == NodeRole::Manager);
@@ -122,7 +122,7 @@ fn tcp_url(addr: &str) -> String {
     format!("tcp://{addr}")
 }
 
-/// What the client is handed over as. It is begun first: nobody is asked to certify a key that cannot be kept.
+/// Output location for the credentials. Prepared first, so that no certificate is issued for a key that cannot be saved.
 enum Destination {
     File(PathBuf),
     Dir(PathBuf, StagingDir),
@@ -135,12 +135,15 @@ impl Destination {
         }
         let file = PathBuf::from(format!("{}.dockercontext", flags.name));
         if file.exists() {
-            bail!("{} exists: remove it, or name a folder with --output", file.display());
+            bail!(
+                "{} already exists: remove it or specify a directory with --output",
+                file.display()
+            );
         }
         Ok(Self::File(file))
     }
 
-    /// Writes all of it, and says how to use it.
+    /// Writes the credentials and returns usage instructions.
     fn write(self, name: &str, hosts: Vec<String>, files: TlsFiles) -> Result<String> {
         let host = hosts.first().cloned().unwrap_or_default();
         match self {
@@ -149,8 +152,9 @@ impl Destination {
                 let context = Context { name: name.into(), description, hosts, files: Some(files) };
                 save(&path, &context.archive()?)?;
                 Ok(format!(
-                    "Whoever gets {0} is this client. To use it there:\n\n    swarmctl context \
-                     import {name} {0} && swarmctl context use {name}\n",
+                    "{0} contains the client's credentials; keep it private. To use it, \
+                     run:\n\n    swarmctl context import {name} {0} && swarmctl context use \
+                     {name}\n",
                     path.display()
                 ))
             }
@@ -164,9 +168,10 @@ impl Destination {
 }
 
 fn env_hint(dir: &Path, host: &str) -> Result<String> {
-    let dir = dir.canonicalize().with_context(|| format!("find {}", dir.display()))?;
+    let dir = dir.canonicalize().with_context(|| format!("failed to resolve {}", dir.display()))?;
     Ok(format!(
-        "Its files are in {0}. To use them:\n\n    export DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 \
+        "Credentials written to {0}. To use them, run:\n\n    export DOCKER_HOST={host} \
+         DOCKER_TLS_VERIFY=1 \
          DOCKER_CERT_PATH={0}\n",
         dir.display()
     ))

@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
     ("EXPIRES", "ExpiresAt"),
 ];
 
-/// Flags of `client ls`.
+/// Options for `client ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists clients.
+    /// Lists API clients.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut clients = get_cluster(client).await?.api_clients;
         clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));

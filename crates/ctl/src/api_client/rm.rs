@@ -8,10 +8,10 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments of `client rm`.
+/// Options for `client rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Clients
+    /// Clients to remove
     #[arg(value_name = "CLIENT", required = true)]
     clients: Vec<String>,
 }

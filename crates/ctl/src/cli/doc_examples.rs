@@ -1,4 +1,4 @@
-//! Tests that each `swarmctl …` command in the documents is accepted, with its flags.
+//! Checks that every `swarmctl …` example in the documentation parses.
 
 use std::path::{Path, PathBuf};
 
@@ -10,9 +10,9 @@ use super::Cli;
 const DOC_FILES: [&str; 2] = ["README.md", "deploy/demo/README.md"];
 const DOC_DIRS: [&str; 2] = ["docs", "docs/guide"];
 const COMMAND_PREFIX: &str = "swarmctl ";
-/// Words that end a command in a line of shell.
+/// Shell operators that terminate a command.
 const OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
-/// Errors that are allowed in running text, which may name a command without its arguments. Code blocks must be complete,
+/// Errors allowed in inline code, which may mention a command without its arguments. Code blocks must be complete
 /// because readers copy them.
 const INCOMPLETE: [ErrorKind; 3] = [
     ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
@@ -20,7 +20,7 @@ const INCOMPLETE: [ErrorKind; 3] = [
     ErrorKind::MissingSubcommand,
 ];
 
-/// A command in a document.
+/// Command found in the documentation.
 struct Example {
     line: usize,
     args: Vec<String>,
@@ -28,7 +28,7 @@ struct Example {
 }
 
 impl Example {
-    /// The error with which the command line refuses it.
+    /// Returns the parse error, if the example is invalid.
     fn parse_error(&self) -> Option<String> {
         let error = Cli::try_parse_from(&self.args).err()?;
         let is_allowed = error.kind() == ErrorKind::DisplayHelp
@@ -48,7 +48,7 @@ fn doc_paths() -> Vec<PathBuf> {
     paths
 }
 
-/// The arguments of each `swarmctl` call in a line of shell.
+/// Returns the arguments of each `swarmctl` invocation in a shell line.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let line = line.split(" # ").next().unwrap_or_default();
     let calls = line.match_indices(COMMAND_PREFIX);
@@ -57,10 +57,10 @@ fn commands(line: &str) -> Vec<Vec<String>> {
     calls.map(|(index, _)| split_command(&line[index..], line[..index].ends_with('('))).collect()
 }
 
-/// The words of the command at the beginning of `line`. A command within brackets ends at the closing one.
+/// Splits the command at the start of `line` into arguments. A command in parentheses extends to the closing parenthesis.
 fn split_command(line: &str, in_parens: bool) -> Vec<String> {
     let line = if in_parens { line.split(')').next().unwrap_or_default() } else { line };
-    let tokens = shlex::split(line).unwrap_or_else(|| panic!("no line of shell: {line}"));
+    let tokens = shlex::split(line).unwrap_or_else(|| panic!("invalid shell syntax: {line}"));
     let mut command = Vec::new();
     for token in tokens.into_iter().take_while(|token| !OPERATORS.contains(&token.as_str())) {
         let is_last = token.ends_with(';');
@@ -72,7 +72,7 @@ fn split_command(line: &str, in_parens: bool) -> Vec<String> {
     command
 }
 
-/// All commands of a document: those in blocks, and in text those between backticks.
+/// Returns all commands in the code blocks and inline code spans of a Markdown document.
 fn find_examples(text: &str) -> Vec<Example> {
     let mut in_block = false;
     let mut examples = Vec::new();

@@ -1,4 +1,4 @@
-//! `swarmctl ca`: shows the cluster's root, or replaces it.
+//! `swarmctl ca`: displays or rotates the root CA.
 
 mod progress;
 
@@ -15,32 +15,32 @@ use crate::error::{interrupted, reject_unsupported};
 use crate::{input, output};
 use progress::{ProgressPrinter, RotationProgress};
 
-/// Pause between two checks, far shorter than a rotation.
+/// Interval between progress checks, much shorter than a rotation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time without progress after which nodes that are down are reported; others are back by then.
+/// Time without progress before unavailable nodes are reported. Transient outages are over by then.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Flags of `ca`.
+/// Options for `ca`.
 #[derive(Args)]
 pub struct CaFlags {
-    /// Replace the cluster's root; nodes renew their certificates while everything runs
+    /// Rotate the root CA; nodes renew their certificates without downtime
     #[arg(long)]
     rotate: bool,
-    /// Certificate of the new root, PEM (default: a new one is made)
+    /// Path to the PEM-formatted certificate of the new root CA (default: generate a new CA)
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<String>,
-    /// Key of the new root, PEM
+    /// Path to the PEM-formatted key of the new root CA
     #[arg(long, value_name = "FILE")]
     ca_key: Option<String>,
-    /// How long a node's certificate lasts from now on
+    /// Validity period for new node certificates
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     cert_expiry: Option<Duration>,
     #[arg(long, hide = true)]
     external_ca: Vec<String>,
-    /// Do not wait until all nodes have taken the new root
+    /// Exit immediately instead of waiting for the root rotation to converge
     #[arg(short, long)]
     detach: bool,
-    /// Wait, and show nothing
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
 }
@@ -52,7 +52,7 @@ impl std::fmt::Debug for CaFlags {
 }
 
 impl CaFlags {
-    /// Shows the root, or replaces it and waits until that is done.
+    /// Prints the root CA certificate, or rotates the CA and waits for completion.
     pub async fn run(self, client: &Client) -> Result<()> {
         self.validate()?;
         if !self.rotate {
@@ -120,7 +120,7 @@ impl CaFlags {
     }
 }
 
-/// Reads a file that must not be empty. It may be a pipe that a shell opens for `<(command)`.
+/// Reads a file and fails if it is empty. The path may be a pipe from process substitution (`<(command)`).
 async fn read_pem(flag: &str, path: &str) -> Result<String> {
     let text = String::from_utf8(input::read(path).await.context(flag.to_owned())?);
     let text = text.with_context(|| format!("{flag} {path}"))?;
@@ -131,11 +131,12 @@ async fn read_pem(flag: &str, path: &str) -> Result<String> {
 }
 
 async fn print_root_ca(client: &Client) -> Result<()> {
-    let root = get_cluster(client).await?.root_ca.context("the manager sent no root")?;
+    let root =
+        get_cluster(client).await?.root_ca.context("manager response contains no root CA")?;
     Ok(output::line(root.certificate_pem.trim_end())?)
 }
 
-/// Says which clients still trust a root that was replaced: they go on, but so would somebody who has its key.
+/// Warns about clients that still trust a replaced root CA. They keep working, but so would an attacker with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
     let root = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
     let stale: Vec<&str> = cluster
@@ -146,21 +147,21 @@ fn warn_stale_clients(cluster: &Cluster) {
         .collect();
     if !stale.is_empty() {
         output::diagnostic(format_args!(
-            "These clients of Docker's API still trust the former root. If others may have its \
-             key, make them anew with 'swarmctl client create': {}",
+            "The following API clients still trust the previous root CA. If its key may be \
+             compromised, recreate them with 'swarmctl client create': {}",
             stale.join(", ")
         ));
     }
 }
 
-/// Shows the progress until all nodes use the new root. Fails if only nodes are left that cannot continue by themselves.
+/// Displays progress until all nodes use the new root CA. Fails if the rotation stalls on unavailable nodes.
 async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
     let mut printer = ProgressPrinter::new(quiet);
     let (mut last, mut changed_at) = (None, Instant::now());
     loop {
         let cluster = get_cluster(client).await?;
         let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
-        let root = cluster.root_ca.context("the manager sent no root")?;
+        let root = cluster.root_ca.context("manager response contains no root CA")?;
         let progress = RotationProgress::new(&root, &nodes);
         printer.print(&progress)?;
         if progress.is_done() {
@@ -172,8 +173,8 @@ async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
             progress.unavailable().filter(|_| changed_at.elapsed() >= STALL_TIMEOUT)
         {
             bail!(
-                "the rotation waits for {unavailable}, and goes on in the background: it ends when they \
-                 are back, or removed with 'swarmctl node rm --force'"
+                "root rotation is waiting for {unavailable} and continues in the background: it \
+                 completes when these nodes recover or are removed with 'swarmctl node rm --force'"
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -218,7 +219,7 @@ mod tests {
     #[tokio::test]
     async fn reports_missing_or_empty_file() {
         let missing = format!("{:#}", read_pem("--ca-key", "/nonexistent/key").await.unwrap_err());
-        assert!(missing.starts_with("--ca-key: cannot read /nonexistent/key: "), "{missing}");
+        assert!(missing.starts_with("--ca-key: failed to read /nonexistent/key: "), "{missing}");
         let empty = read_pem("--ca-cert", "/dev/null").await.unwrap_err().to_string();
         assert_eq!(empty, "--ca-cert /dev/null: the file is empty");
     }

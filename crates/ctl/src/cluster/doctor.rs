@@ -1,4 +1,4 @@
-//! `swarmctl doctor`: every node tests the cluster's networks, and problems are explained.
+//! `swarmctl doctor`: runs network diagnostics on every node and reports problems.
 
 use anyhow::Result;
 use clap::Args;
@@ -14,10 +14,10 @@ use crate::error::SilentExit;
 use crate::inspect::FormatFlags;
 use crate::output;
 
-/// Exit code when something is wrong.
+/// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
 
-/// Flags of `doctor`.
+/// Options for `doctor`.
 #[derive(Args, Debug)]
 pub struct DoctorFlags {
     #[command(flatten)]
@@ -25,7 +25,7 @@ pub struct DoctorFlags {
 }
 
 impl DoctorFlags {
-    /// Runs the tests through this node, which asks the others. Fails if anything is wrong.
+    /// Runs the diagnostics through this node, which queries the other nodes. Fails if any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
@@ -47,7 +47,7 @@ impl DoctorFlags {
             }
             None => {
                 let message =
-                    "whether services have all their tasks: only managers with a leader know";
+                    "service replica counts: requires a manager in a cluster with a leader";
                 report.skipped_checks.push(message.into());
             }
         }
@@ -59,7 +59,7 @@ impl DoctorFlags {
     }
 }
 
-/// Services that have fewer running tasks than they should.
+/// Returns findings for services with too few running tasks and jobs with a failed last run.
 fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
     let finding = |service: &swarm_api::Service| {
         let counts = response.counts.get(&service.id)?;
@@ -67,15 +67,15 @@ fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
         let problem = match &service.job_status {
             Some(status) => {
                 let last = status.runs.last().filter(|run| run.state() == RunState::Failed)?;
-                format!("its last run failed: {}", last.message)
+                format!("last run failed: {}", last.message)
             }
             None if counts.running >= counts.desired => return None,
-            None => format!("{} of {} tasks run", counts.running, counts.desired),
+            None => format!("{} of {} tasks running", counts.running, counts.desired),
         };
         Some(Finding {
             subject: format!("service {name}"),
             problem,
-            remedy: format!("'swarmctl service ps {name}' says why"),
+            remedy: format!("run 'swarmctl service ps {name}' for details"),
         })
     };
     response.services.iter().filter_map(finding).collect()
@@ -107,13 +107,13 @@ fn pretty(report: &DiagnoseResponse) -> String {
     let mut lines = Vec::new();
     for node in &report.nodes {
         let state = match node.findings.len() {
-            0 => "well".to_owned(),
-            1 => "1 thing is wrong".to_owned(),
-            count => format!("{count} things are wrong"),
+            0 => "healthy".to_owned(),
+            1 => "1 problem".to_owned(),
+            count => format!("{count} problems"),
         };
-        lines.push(format!("{}: {state} (tried {})", node.hostname, format_counts(&node.checks)));
+        lines.push(format!("{}: {state} (checked {})", node.hostname, format_counts(&node.checks)));
         if !node.repairs.is_empty() {
-            lines.push(format!("  repaired since its start: {}", format_counts(&node.repairs)));
+            lines.push(format!("  repaired since startup: {}", format_counts(&node.repairs)));
         }
         node.findings.iter().for_each(|finding| push_finding(&mut lines, finding));
     }
@@ -130,12 +130,12 @@ fn push_finding(lines: &mut Vec<String>, finding: &Finding) {
     lines.push(format!("    {}", finding.remedy));
 }
 
-/// `2 names, 3 networks`, in order.
+/// Formats counts sorted by kind, such as `2 names, 3 networks`.
 fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
     let mut items: Vec<String> =
         counts.into_iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     items.sort_by(|a, b| a.split_once(' ').map(|a| a.1).cmp(&b.split_once(' ').map(|b| b.1)));
-    if items.is_empty() { "nothing".into() } else { items.join(", ") }
+    if items.is_empty() { "none".into() } else { items.join(", ") }
 }
 
 fn to_json(report: &DiagnoseResponse) -> Value {
@@ -174,18 +174,16 @@ mod tests {
         node.checks.insert("addresses".into(), 12);
         let mut report = DiagnoseResponse { nodes: vec![node], ..DiagnoseResponse::default() };
         assert!(is_healthy(&report));
-        assert_eq!(pretty(&report), "w1: well (tried 12 addresses, 4 names)");
+        assert_eq!(pretty(&report), "w1: healthy (checked 12 addresses, 4 names)");
         report.nodes[0].repairs.insert("route".into(), 2);
         report.nodes[0].findings.push(Finding {
             subject: "name web.net".into(),
-            problem: "no answer".into(),
+            problem: "no response".into(),
             remedy: "restart swarmd".into(),
         });
-        report.skipped_checks.push("anything on node w2".into());
+        report.skipped_checks.push("node w2".into());
         assert!(!is_healthy(&report));
-        let expected = "w1: 1 thing is wrong (tried 12 addresses, 4 names)\n  \
-                        repaired since its start: 2 route\n  name web.net: no answer\n    \
-                        restart swarmd\nnot checked: anything on node w2";
+        let expected = "w1: 1 problem (checked 12 addresses, 4 names)\n  repaired since startup: 2 route\n  name web.net: no response\n    restart swarmd\nnot checked: node w2";
         assert_eq!(pretty(&report), expected);
         assert_eq!(to_json(&report)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
     }
@@ -211,7 +209,7 @@ mod tests {
             services: vec![service.clone()],
             counts: [("s".into(), counts)].into(),
         };
-        assert_eq!(degraded_services(&response(counts))[0].problem, "1 of 3 tasks run");
+        assert_eq!(degraded_services(&response(counts))[0].problem, "1 of 3 tasks running");
         assert!(degraded_services(&response(ServiceCounts::default())).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and changes the cluster object for the commands of this folder.
+//! Helpers for reading and updating the cluster object.
 
 use anyhow::{Context, Result};
 use swarm_api::{Cluster, GetClusterRequest, UpdateClusterRequest};
@@ -6,14 +6,14 @@ use swarm_api::{Cluster, GetClusterRequest, UpdateClusterRequest};
 use crate::client::{Client, call};
 use crate::retry::Retry;
 
-/// The cluster object.
+/// Fetches the cluster object.
 pub async fn get_cluster(client: &Client) -> Result<Cluster> {
     call!(client, get_cluster, GetClusterRequest {})?
         .cluster
-        .context("the manager sent no cluster object")
+        .context("manager response contains no cluster object")
 }
 
-/// Changes the newest version of the cluster object with `with`.
+/// Applies `modify` to the latest version of the cluster object, retrying on conflicts.
 pub async fn update_cluster(
     client: &Client,
     mut modify: impl FnMut(&mut UpdateClusterRequest),

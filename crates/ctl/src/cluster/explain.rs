@@ -17,22 +17,22 @@ use swarm_docker_types::task::state;
 const COLUMNS: &[Column] = &[
     ("NODE", "_Node"),
     ("TASKS", "Tasks"),
-    ("OF SERVICE", "TasksOfService"),
+    ("SERVICE TASKS", "TasksOfService"),
     ("VERDICT", "Verdict"),
 ];
 
-/// Flags of `explain`.
+/// Options for `explain`.
 #[derive(Args, Debug)]
 pub struct ExplainFlags {
     #[command(flatten)]
     table: TableFlags,
-    /// Service, or task by its name or id
+    /// Name or ID of a service or task
     #[arg(value_name = "TASK|SERVICE")]
     reference: String,
 }
 
 impl ExplainFlags {
-    /// Shows what the task waits for, and for each node why it can or cannot run there.
+    /// Prints the task status and, for each node, whether the task can run on it.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = ExplainPlacementRequest { reference: self.reference };
         let response = call!(client, explain_placement, request)?;
@@ -55,16 +55,16 @@ impl ExplainFlags {
     }
 }
 
-/// The state of the tasks, and a heading for the table.
+/// Formats the task states, followed by the table heading.
 fn heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
     let is_running = |task: &&Task| task.state() == TaskState::Running;
     let (running, inactive): (Vec<&Task>, Vec<&Task>) = response.tasks.iter().partition(is_running);
     let mut lines: Vec<String> = Vec::new();
     match (running.as_slice(), inactive.as_slice()) {
-        ([task], []) => lines.push(format!("{} runs", task.slot_name())),
+        ([task], []) => lines.push(format!("{} is running", task.slot_name())),
         (running, _) => {
             if !running.is_empty() {
-                lines.push(format!("{} tasks run", running.len()));
+                lines.push(format!("{} tasks running", running.len()));
             }
             lines.extend(inactive.iter().map(|task| describe_task(task, now)));
         }
@@ -73,9 +73,9 @@ fn heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
         lines.push(format!("last failure: {}", response.last_failure));
     }
     if lines.is_empty() {
-        lines.push(format!("no task is there: {}", response.no_tasks_reason));
+        lines.push(format!("no tasks: {}", response.no_tasks_reason));
     }
-    format!("{}\n\nWere a task placed now, the nodes would say:\n", lines.join("\n"))
+    format!("{}\n\nPlacement of a new task by node:\n", lines.join("\n"))
 }
 
 fn describe_task(task: &Task, now: SystemTime) -> String {
@@ -101,20 +101,20 @@ fn row(node: &NodeFit, current_node: &str, is_global: bool) -> Value {
     })
 }
 
-/// A node's row. For services that run `everywhere`, no node is preferred.
+/// Describes a node's eligibility and rank. Nodes are not ranked for global services.
 fn verdict(node: &NodeFit, is_global: bool) -> String {
     if !node.failed_filters.is_empty() {
         return format!("no: {}", node.failed_filters.join("; "));
     }
     let penalty = match node.recent_failures {
         0 => String::new(),
-        n => format!(": avoided, {n} tasks of this spec failed there lately"),
+        n => format!(": deprioritized after {n} recent task failures with this spec"),
     };
     match node.rank {
-        _ if is_global => "yes, as every node".to_owned(),
-        1 if node.has_volumes => "first choice: its volumes are there".to_owned(),
+        _ if is_global => "yes (global service)".to_owned(),
+        1 if node.has_volumes => "first choice: has the task's volumes".to_owned(),
         1 => format!("first choice{penalty}"),
-        n => format!("yes, as choice {n}{penalty}"),
+        n => format!("yes, rank {n}{penalty}"),
     }
 }
 
@@ -129,11 +129,11 @@ mod tests {
         let mut node = NodeFit { rank: 1, ..NodeFit::default() };
         assert_eq!(verdict(&node, false), "first choice");
         node.has_volumes = true;
-        assert_eq!(verdict(&node, false), "first choice: its volumes are there");
+        assert_eq!(verdict(&node, false), "first choice: has the task's volumes");
         (node.rank, node.recent_failures) = (3, 6);
-        assert!(verdict(&node, false).starts_with("yes, as choice 3: avoided, 6 tasks"));
-        node.failed_filters = vec!["it is drained".into(), "it is small".into()];
-        assert_eq!(verdict(&node, false), "no: it is drained; it is small");
+        assert!(verdict(&node, false).starts_with("yes, rank 3: deprioritized after 6 recent"));
+        node.failed_filters = vec!["node is drained".into(), "insufficient memory".into()];
+        assert_eq!(verdict(&node, false), "no: node is drained; insufficient memory");
     }
 
     #[test]
@@ -153,12 +153,15 @@ mod tests {
         let tasks = vec![running(1), running(2), task(3, TaskState::Pending, "no suitable node")];
         let mut response = ExplainPlacementResponse { tasks, ..Default::default() };
         let text = heading(&response, SystemTime::UNIX_EPOCH);
-        assert!(text.starts_with("2 tasks run\nweb.3 is pending: no suitable node\n\n"), "{text}");
+        assert!(
+            text.starts_with("2 tasks running\nweb.3 is pending: no suitable node\n\n"),
+            "{text}"
+        );
         response.last_failure = "unhealthy container".into();
         let text = heading(&response, SystemTime::UNIX_EPOCH);
         assert!(text.contains("suitable node\nlast failure: unhealthy container\n"), "{text}");
         response.last_failure.clear();
         response.tasks.truncate(1);
-        assert!(heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 runs\n\n"));
+        assert!(heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 is running\n\n"));
     }
 }

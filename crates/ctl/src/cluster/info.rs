@@ -18,13 +18,13 @@ use crate::engine::{Engine, path};
 use crate::inspect::FormatFlags;
 use crate::output;
 
-/// Prefix length of every IPv6 subnet that is cut from a pool.
+/// Prefix length of IPv6 subnets allocated from a pool.
 const IPV6_PREFIX_LEN: u32 = 64;
 
-/// How long the engine may take, which itself waits for the cluster's leader.
+/// Timeout for the engine's info request, which may itself wait for a leader.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Flags of `info`.
+/// Options for `info`.
 #[derive(Args, Debug)]
 pub struct InfoFlags {
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub struct InfoFlags {
 }
 
 impl InfoFlags {
-    /// Shows this node and its cluster.
+    /// Prints node and cluster information.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let info = client.info().await?;
@@ -50,12 +50,12 @@ impl InfoFlags {
     }
 }
 
-/// The cluster's settings; `None` if they cannot be read, because the rest is worth showing.
+/// Fetches the cluster object. Returns `None` on error, so that the remaining information is still printed.
 async fn try_get_cluster(client: &Client) -> Option<Cluster> {
     call!(client, get_cluster, GetClusterRequest {}).ok()?.cluster
 }
 
-/// What Docker's API tells of the node; nothing if it does not answer, because the rest is worth showing.
+/// Fetches the Docker API's `/info`. Returns an empty map on error, so that the remaining information is still printed.
 async fn engine_info(client: &Client) -> Map<String, Value> {
     let engine = Engine::new(client, None);
     match timeout(ENGINE_TIMEOUT, engine.get(path(&["info"], &[]))).await {
@@ -64,7 +64,7 @@ async fn engine_info(client: &Client) -> Map<String, Value> {
     }
 }
 
-/// The address pools of networks, and the prefix length of their subnets.
+/// Returns the default address pools with their subnet prefix lengths.
 fn pools(cluster: Option<&Cluster>) -> Vec<(String, u32)> {
     let Some(cluster) = cluster else { return Vec::new() };
     let size = |pool: &str| if pool.contains(':') { IPV6_PREFIX_LEN } else { cluster.subnet_size };
@@ -81,7 +81,7 @@ fn state(info: &InfoResponse) -> &'static str {
     }
 }
 
-/// The default user namespace of containers.
+/// Returns the default user namespace mode of containers.
 fn default_userns(cluster: &Cluster) -> &'static str {
     match cluster.spec.as_ref().map_or(Userns::Default, |spec| spec.default_userns()) {
         Userns::Default => userns::as_str(Userns::Host),
@@ -89,13 +89,13 @@ fn default_userns(cluster: &Cluster) -> &'static str {
     }
 }
 
-/// The default access to Docker's API for containers that mount its socket.
+/// Returns the default Docker API access for containers that mount the socket.
 fn default_docker_socket(cluster: &Cluster) -> &'static str {
     let mode = cluster.spec.as_ref().map(ClusterSpec::default_docker_socket);
     docker_socket::as_str(docker_socket::resolve(DockerSocket::Default, mode.unwrap_or_default()))
 }
 
-/// What Docker's users look for, and more.
+/// Builds the JSON output, a superset of the `docker info` fields.
 fn to_json(
     info: &InfoResponse,
     cluster: Option<&Cluster>,
@@ -124,7 +124,7 @@ fn to_json(
     fields
 }
 
-/// The host, its containers and images.
+/// Formats host information and the container and image counts.
 fn host_lines(engine: &Map<String, Value>) -> Vec<String> {
     let number = |key: &str| engine.get(key).and_then(Value::as_u64);
     let text = |key: &str| engine.get(key).and_then(Value::as_str).map(str::to_owned);
@@ -157,12 +157,13 @@ fn pretty(info: &InfoResponse, cluster: Option<&Cluster>, engine: &Map<String, V
         lines.push(format!(" Is Manager: {}", info.role() == NodeRole::Manager));
         lines.push(format!(" ClusterID: {}", info.cluster_id));
         if info.role() == NodeRole::Manager {
-            lines.push(format!(" Cluster API served: {}", info.control_available));
+            lines.push(format!(" Control Available: {}", info.control_available));
         }
         let pools = pools(cluster);
         if !pools.is_empty() {
             lines.push(" Default Address Pools:".into());
-            lines.extend(pools.iter().map(|(base, size)| format!("  {base}, a /{size} each")));
+            lines
+                .extend(pools.iter().map(|(base, size)| format!("  {base} (subnet size /{size})")));
         }
         if let Some(cluster) = cluster {
             lines.push(format!(" Default User Namespace: {}", default_userns(cluster)));
@@ -202,7 +203,7 @@ mod tests {
         let fallback = to_json(&info, None, Map::new());
         assert_eq!(fallback["Swarm"]["LocalNodeState"], "inactive");
         let engine = json!({"NCPU": 4, "MemTotal": 1 << 30, "Swarm": {"NodeID": "n1", "Nodes": 3}});
-        let Value::Object(engine) = engine else { unreachable!("it is an object") };
+        let Value::Object(engine) = engine else { unreachable!("value should be an object") };
         assert_eq!(host_lines(&engine), ["CPUs: 4", "Total Memory: 1GiB"]);
         let fields = to_json(&info, None, engine);
         assert_eq!((&fields["NCPU"], &fields["Swarm"]["Nodes"]), (&json!(4), &json!(3)));

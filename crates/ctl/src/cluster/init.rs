@@ -11,35 +11,35 @@ use super::{Availability, Role, join_command, unlock_key, update};
 use crate::client::{Client, local_response};
 use crate::output;
 
-/// Time for the first manager to become leader, which takes a second or two.
+/// Timeout for the first manager to become leader, which normally takes 1 to 2 seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Flags of `init`.
+/// Options for `init`.
 #[derive(Args, Debug)]
 pub struct InitFlags {
-    /// Address to listen on, as IP[:PORT] (0.0.0.0:2377)
+    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR", default_value = "")]
     listen_addr: String,
-    /// Address told to other nodes, as IP|INTERFACE[:PORT]
+    /// Advertised address (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR", default_value = "")]
     advertise_addr: String,
-    /// Address for traffic between containers, as IP|INTERFACE
+    /// Address or interface to use for data path traffic (format: IP|INTERFACE)
     #[arg(long, value_name = "ADDR", default_value = "")]
     data_path_addr: String,
-    /// UDP port for traffic between containers (4789)
+    /// UDP port to use for data path traffic (0 selects 4789)
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     data_path_port: u32,
-    /// Subnet that networks get theirs from; repeatable
+    /// Default address pool in CIDR format (repeatable)
     #[arg(long, value_name = "CIDR")]
     default_addr_pool: Vec<String>,
-    /// Prefix length of a network's subnet (20)
+    /// Default address pool subnet mask length (0 selects 20)
     #[arg(long, value_name = "BITS", default_value_t = 0)]
     default_addr_pool_mask_length: u32,
-    /// Whether this node takes tasks
+    /// Availability of the node
     #[arg(long, value_enum, default_value = "active")]
     availability: Availability,
-    /// Make this manager the only one of its cluster, with all state, when the others are lost for good
+    /// Force a new single-manager cluster from the current state, after the other managers are permanently lost
     #[arg(long)]
     force_new_cluster: bool,
     #[command(flatten)]
@@ -62,7 +62,7 @@ impl InitFlags {
         })
     }
 
-    /// Creates the cluster and shows how others join.
+    /// Creates the cluster and prints instructions for joining it.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = local_response(client.node().init(self.request()?).await)?;
         wait_until_serving(client).await?;
@@ -85,7 +85,7 @@ impl InitFlags {
     }
 }
 
-/// Waits until the new manager answers for the cluster.
+/// Waits until the new manager serves the control API.
 async fn wait_until_serving(client: &Client) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -94,7 +94,7 @@ async fn wait_until_serving(client: &Client) -> Result<()> {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            bail!("the cluster was made, but its manager does not serve yet: {}", info.error);
+            bail!("the cluster was created, but its manager is not ready yet: {}", info.error);
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -14,16 +14,16 @@ use super::{Availability, Role};
 use crate::client::{Client, local_response};
 use crate::{input, output};
 
-/// Longest wait, which is Docker's.
+/// Join timeout, matching Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Environment variable with the token, which keeps it out of the process's arguments.
+/// Environment variable for the token, which keeps it out of the process arguments.
 const TOKEN_ENV: &str = "SWARM_JOIN_TOKEN";
 
-/// Flags of `join`.
+/// Options for `join`.
 #[derive(Args)]
 pub struct JoinFlags {
-    /// Token from 'swarmctl join-token worker|manager'
+    /// Token for entry into the cluster (see 'swarmctl join-token')
     #[arg(
         long,
         env = TOKEN_ENV,
@@ -31,27 +31,27 @@ pub struct JoinFlags {
         required_unless_present = "token_file"
     )]
     token: Option<String>,
-    /// File with the token, - for stdin: unlike an argument it is in no list of processes or history
+    /// Read the token from a file ('-' for STDIN), keeping it out of process lists and shell history
     #[arg(long, value_name = "PATH|-")]
     token_file: Option<String>,
-    /// Address to listen on, as IP[:PORT] (0.0.0.0:2377)
+    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR", default_value = "")]
     listen_addr: String,
-    /// Address told to other nodes, as IP|INTERFACE[:PORT]
+    /// Advertised address (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR", default_value = "")]
     advertise_addr: String,
-    /// Address for traffic between containers, as IP|INTERFACE
+    /// Address or interface to use for data path traffic (format: IP|INTERFACE)
     #[arg(long, value_name = "ADDR", default_value = "")]
     data_path_addr: String,
-    /// Whether this node takes tasks
+    /// Availability of the node
     #[arg(long, value_enum, default_value = "active")]
     availability: Availability,
-    /// Address of a manager, as HOST:PORT
+    /// Address of one or more managers
     #[arg(value_name = "HOST:PORT", required = true)]
     managers: Vec<String>,
 }
 
-/// Leaves the token out.
+/// Omits the token.
 impl std::fmt::Debug for JoinFlags {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("JoinFlags").field("managers", &self.managers).finish_non_exhaustive()
@@ -59,12 +59,14 @@ impl std::fmt::Debug for JoinFlags {
 }
 
 impl JoinFlags {
-    /// Joins the cluster and shows the node's role.
+    /// Joins the cluster and prints the node's role.
     pub async fn run(self, client: &Client) -> Result<()> {
         let token = match (self.token_file, self.token) {
             (Some(file), _) => {
                 let text = String::from_utf8(input::read(&file).await?);
-                text.map_err(|_| anyhow!("{file} holds no token"))?.trim().to_owned()
+                text.map_err(|_| anyhow!("invalid token in {file}: expected UTF-8 text"))?
+                    .trim()
+                    .to_owned()
             }
             (None, token) => {
                 let token = token.unwrap_or_default();
@@ -84,7 +86,7 @@ impl JoinFlags {
         let Ok(result) = timeout(JOIN_TIMEOUT, node.join(request)).await else {
             bail!(
                 "timeout was reached before the node joined; the attempt continues in the \
-                 background: see 'swarmctl info' for how it goes"
+                 background: run 'swarmctl info' to check its status"
             );
         };
         let role = match local_response(result)?.role() {
@@ -95,8 +97,8 @@ impl JoinFlags {
     }
 }
 
-/// Restarts this program without the token among its arguments, because every user of the host could read it there while
-/// the program waits for the managers. If that fails, it continues as it is.
+/// Re-executes the process with the token in the environment, because any local user can read process arguments while
+/// the join is pending. Returns normally if `exec` fails.
 fn reexec_without_token(token: &str) {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
@@ -107,7 +109,7 @@ fn reexec_without_token(token: &str) {
     }
 }
 
-/// The arguments without `--token`; `None` if there is no such argument.
+/// Removes `--token` from the arguments. Returns `None` if it is not present.
 fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
     let (mut rest, mut has_token) = (Vec::new(), false);
     while let Some(arg) = args.next() {

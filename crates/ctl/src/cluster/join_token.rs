@@ -9,22 +9,22 @@ use super::edit::{get_cluster, update_cluster};
 use crate::client::Client;
 use crate::output;
 
-/// Flags of `join-token`.
+/// Options for `join-token`.
 #[derive(Args, Debug)]
 pub struct JoinTokenFlags {
-    /// Whose token
+    /// Node role that the token grants
     #[arg(value_enum)]
     role: Role,
-    /// Make a new token; the old one lets nobody join any more
+    /// Rotate the join token, invalidating the previous token
     #[arg(long)]
     rotate: bool,
-    /// Only show the token
+    /// Only display the token
     #[arg(short, long)]
     quiet: bool,
 }
 
 impl JoinTokenFlags {
-    /// Shows the token, rotated first if asked for.
+    /// Prints the token, rotating it first if requested.
     pub async fn run(self, client: &Client) -> Result<()> {
         let role = self.role.name();
         if self.rotate {
@@ -43,20 +43,21 @@ impl JoinTokenFlags {
     }
 }
 
-/// The command with which a node joins as `role` through this node.
+/// Returns the command for joining the cluster as `role` through this node.
 pub async fn join_command(client: &Client, role: Role) -> Result<String> {
     let cluster = get_cluster(client).await?;
     let addr = client.info().await?.addr;
     Ok(format!("swarmctl join --token {} {addr}", token(&cluster, role)?))
 }
 
-/// The token for `role`.
+/// Returns the join token for `role`.
 pub fn token(cluster: &Cluster, role: Role) -> Result<&str> {
-    let tokens: &JoinTokens = cluster
-        .root_ca
-        .as_ref()
-        .and_then(|root| root.join_tokens.as_ref())
-        .context("the manager sent no join tokens: only admins get them")?;
+    let tokens: &JoinTokens =
+        cluster
+            .root_ca
+            .as_ref()
+            .and_then(|root| root.join_tokens.as_ref())
+            .context("manager response contains no join tokens: the admin role is required")?;
     Ok(match role {
         Role::Worker => &tokens.worker,
         Role::Manager => &tokens.manager,

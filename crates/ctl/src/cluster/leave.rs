@@ -7,16 +7,16 @@ use swarm_api::LeaveRequest;
 use crate::client::{Client, local_response};
 use crate::output;
 
-/// Flags of `leave`.
+/// Options for `leave`.
 #[derive(Args, Debug)]
 pub struct LeaveFlags {
-    /// Leave even if the cluster loses its quorum or its state by it
+    /// Force this node to leave, even if the cluster loses quorum or its state
     #[arg(short, long)]
     force: bool,
 }
 
 impl LeaveFlags {
-    /// Leaves the cluster. The node stays listed as down until 'node rm'.
+    /// Leaves the cluster. The node remains listed as down until it is removed with `node rm`.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response =
             local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;

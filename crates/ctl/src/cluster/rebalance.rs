@@ -8,19 +8,19 @@ use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
 use crate::{output, table};
 
-/// Flags of `rebalance`.
+/// Options for `rebalance`.
 #[derive(Args, Debug)]
 pub struct RebalanceFlags {
-    /// Only show which tasks would move
+    /// Show the planned moves without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Most tasks to move, 1 to 100; as many as help if none is given
+    /// Maximum number of tasks to move (1 to 100, default: as many as improve the balance)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     max_moves: Option<u64>,
 }
 
 impl RebalanceFlags {
-    /// Moves tasks, and shows which and why.
+    /// Rebalances tasks and prints each move with its reason.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request =
             RebalanceRequest { max_moves: self.max_moves.unwrap_or(0), dry_run: self.dry_run };
@@ -32,18 +32,18 @@ impl RebalanceFlags {
 fn format_moves(mut response: RebalanceResponse, dry_run: bool) -> String {
     let count = response.moves.len();
     if count == 0 {
-        let hint = "tasks with files or ports that only one can have stay";
-        return format!("No move would make the nodes more equal ({hint}).\n");
+        let hint = "tasks with exclusive files or ports are never moved";
+        return format!("No move would improve the balance ({hint}).\n");
     }
     response.moves.sort_by(|a, b| natural_cmp(&a.name, &b.name));
-    let mut lines = vec!["TASK\tFROM\tTO\tWHY".to_owned()];
+    let mut lines = vec!["TASK\tFROM\tTO\tREASON".to_owned()];
     let row = |m: &swarm_api::TaskMove| format!("{}\t{}\t{}\t{}", m.name, m.from, m.to, m.reason);
     lines.extend(response.moves.iter().map(row));
     let tasks = if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") };
     let summary = if dry_run {
-        format!("{tasks} would move. Nothing was changed.")
+        format!("{tasks} would move. No changes were applied.")
     } else {
-        format!("{tasks} will move: each stops when another one runs in its place.")
+        format!("{tasks} will move. Each task stops after its replacement is running.")
     };
     format!("{}\n{summary}\n", table::align(&lines))
 }
@@ -64,8 +64,8 @@ mod tests {
         };
         let text = format_moves(RebalanceResponse { moves: vec![task_move] }, true);
         assert!(text.contains("web.1     m1        w1        rebalanced: 3 tasks"), "{text}");
-        assert!(text.ends_with("\n\n1 task would move. Nothing was changed.\n"), "{text}");
+        assert!(text.ends_with("\n\n1 task would move. No changes were applied.\n"), "{text}");
         let none = format_moves(RebalanceResponse::default(), false);
-        assert!(none.starts_with("No move would make the nodes more equal"), "{none}");
+        assert!(none.starts_with("No move would improve the balance"), "{none}");
     }
 }

@@ -1,4 +1,4 @@
-//! `swarmctl cluster recover`: runs the daemon's program, because no daemon or manager can run at that time.
+//! `swarmctl cluster recover`: executes the `swarmd` binary, because recovery requires that no daemon or manager is running.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -10,43 +10,43 @@ use clap::Args;
 
 use crate::error::SilentExit;
 
-/// The daemon's program beside this one.
+/// Name of the daemon binary, which is installed next to `swarmctl`.
 const DAEMON_BINARY: &str = "swarmd";
 
-/// Flags of `cluster recover`.
+/// Options for `cluster recover`.
 #[derive(Args, Debug)]
 pub struct RecoverFlags {
-    /// A snapshot, or the state folder of a manager that does not run
+    /// Snapshot file, or state directory of a stopped manager
     #[arg(long, value_name = "FILE|STATE_DIR")]
     from: PathBuf,
-    /// Where the other nodes reach this one, as IP|INTERFACE[:PORT]
+    /// Advertised address (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR")]
     advertise_addr: String,
-    /// Address to listen on, as IP[:PORT] (0.0.0.0:2377)
+    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR")]
     listen_addr: Option<String>,
-    /// Address for traffic between containers (that of --advertise-addr)
+    /// Address to use for data path traffic (default: the advertised address)
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
-    /// Folder of this node's daemon, which must not run
+    /// State directory of the local daemon, which must be stopped
     #[arg(long, value_name = "DIR", default_value = "/var/lib/swarmd")]
     state_dir: PathBuf,
-    /// File with the recovery key or the unlock key; asked for when needed
+    /// Path to the recovery key or unlock key (default: prompt if required)
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Name of this node (the kernel's)
+    /// Node hostname (default: the system hostname)
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
-    /// Only show what would be recovered, and what is known to be lost
+    /// Show the recoverable state and known data loss without recovering
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
 impl RecoverFlags {
-    /// Replaces this process by the daemon's program.
+    /// Replaces this process with `swarmd recover`.
     pub fn run(self) -> Result<()> {
         let mut options = vec![
             ("--state-dir", self.state_dir.into_os_string()),
@@ -72,19 +72,19 @@ impl RecoverFlags {
     }
 }
 
-/// Replaces this process by the daemon's program. Returns only the error if that fails.
+/// Replaces this process with `swarmd`. Returns only if `exec` fails.
 pub fn exec_daemon(arguments: &[OsString]) -> Error {
     let binary = daemon_path();
     let error = Command::new(&binary).args(arguments).exec();
-    anyhow!("cannot run {}: {error}", binary.display())
+    anyhow!("failed to run {}: {error}", binary.display())
 }
 
-/// What the daemon's program writes. It may ask the user for a key meanwhile, and says itself what goes wrong.
+/// Runs `swarmd` and returns its stdout. Stdin and stderr are inherited, so it can prompt for a key and report its own errors.
 pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
     let binary = daemon_path();
     let mut command = Command::new(&binary);
     let command = command.args(arguments).stdin(Stdio::inherit()).stderr(Stdio::inherit());
-    let output = command.output().with_context(|| format!("cannot run {}", binary.display()))?;
+    let output = command.output().with_context(|| format!("failed to run {}", binary.display()))?;
     match output.status.code() {
         Some(0) => Ok(output.stdout),
         code => Err(SilentExit(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)).into()),

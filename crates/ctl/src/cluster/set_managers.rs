@@ -7,23 +7,23 @@ use swarm_api::{ManagerProbeResult, SetManagersRequest};
 use crate::client::{Client, local_response};
 use crate::output;
 
-/// Flags of `cluster set-managers`.
+/// Options for `cluster set-managers`.
 #[derive(Args, Debug)]
 pub struct SetManagersFlags {
-    /// Address of a manager as it is now, as HOST[:PORT]
+    /// Current address of a manager (format: HOST[:PORT])
     #[arg(value_name = "ADDR", required = true)]
     addrs: Vec<String>,
 }
 
 impl SetManagersFlags {
-    /// Has the node look for managers at the addresses, and prints which it found.
+    /// Instructs the node to probe the addresses for managers and prints the results.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = SetManagersRequest { addrs: self.addrs };
         let managers = local_response(client.node().set_managers(request).await)?.managers;
         let (reachable, failed): (Vec<&ManagerProbeResult>, Vec<&ManagerProbeResult>) =
             managers.iter().partition(|manager| manager.error.is_empty());
         for ManagerProbeResult { addr, node_id, .. } in reachable {
-            output::line(format_args!("Manager {node_id} answers at {addr}."))?;
+            output::line(format_args!("Found manager {node_id} at {addr}."))?;
         }
         if failed.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Commands on snapshots of the cluster's state.
+//! `swarmctl cluster snapshot`: manages snapshots of the cluster state.
 
 mod inspect;
 mod key;
@@ -11,22 +11,22 @@ use clap::Subcommand;
 use crate::client::Client;
 use crate::target::Target;
 
-/// Commands on snapshots.
+/// Subcommands of `cluster snapshot`.
 #[derive(Subcommand, Debug)]
 pub enum SnapshotCommand {
     /// Save the state of the running cluster to a file
     Save(save::SaveFlags),
-    /// Check a snapshot and show what it holds
+    /// Verify a snapshot and display its contents
     Inspect(inspect::InspectFlags),
-    /// List the snapshots that this manager keeps by itself
+    /// List the automatic snapshots stored on this manager
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Show or rotate the recovery key, which opens the cluster's snapshots
+    /// Display or rotate the recovery key that decrypts snapshots
     Key(key::KeyFlags),
 }
 
 impl SnapshotCommand {
-    /// Runs the command. `target` is used only by those that need a daemon.
+    /// Runs the subcommand, connecting to `target` only if it requires a daemon.
     pub async fn run(self, target: &Target) -> Result<()> {
         match self {
             Self::Save(flags) => flags.run(&Client::connect(target).await?).await,

@@ -7,14 +7,14 @@ use swarm_api::{LocalState, UnlockRequest};
 use crate::client::{Client, local_response};
 use crate::terminal;
 
-/// Flags of `unlock`: the key comes from the terminal or from stdin.
+/// Options for `unlock`. The key is read from the terminal or stdin.
 #[derive(Args, Debug)]
 pub struct UnlockFlags {}
 
 impl UnlockFlags {
     /// Unlocks this manager.
     pub async fn run(self, client: &Client) -> Result<()> {
-        // The key is asked for only if it is needed.
+        // Prompt for the key only if the manager is locked.
         match client.info().await?.state() {
             LocalState::Inactive => bail!("this node is not part of a swarm"),
             LocalState::Locked => {}

@@ -8,19 +8,19 @@ use super::edit::update_cluster;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Flags of `unlock-key`.
+/// Options for `unlock-key`.
 #[derive(Args, Debug)]
 pub struct UnlockKeyFlags {
-    /// Make a new key. A manager that is down now needs the old one when it starts
+    /// Rotate the unlock key; managers that are currently down still require the previous key
     #[arg(long)]
     rotate: bool,
-    /// Only show the key
+    /// Only display the key
     #[arg(short, long)]
     quiet: bool,
 }
 
 impl UnlockKeyFlags {
-    /// Shows the key, rotated first if asked for.
+    /// Prints the key, rotating it first if requested.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.rotate {
             update_cluster(client, |request| request.rotate_unlock_key = true).await?;
@@ -44,7 +44,7 @@ async fn fetch_key(client: &Client) -> Result<String> {
     Ok(key)
 }
 
-/// Shows the key and explains its use.
+/// Prints the key with usage instructions.
 pub async fn print_key(client: &Client) -> Result<()> {
     let key = fetch_key(client).await?;
     output::line(

@@ -1,4 +1,4 @@
-//! `swarmctl update`: settings of the cluster. `init` takes the same ones.
+//! `swarmctl update`: updates the cluster configuration. `init` accepts the same options.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -16,46 +16,46 @@ use crate::client::Client;
 use crate::error::reject_unsupported;
 use crate::output;
 
-/// Allowed validity of node certificates. With less, nodes would renew them all the time; with more, they could be valid
-/// for longer than the root.
+/// Allowed validity period of node certificates. Shorter periods would cause constant renewals; longer periods could
+/// outlast the root CA.
 const EXPIRY_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// The managers' defaults, for when only one of the two settings is changed.
+/// Manager defaults, used if only one of the two automatic snapshot settings is specified.
 const AUTO_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const AUTO_SNAPSHOT_KEEP: u32 = 8;
 
-/// Which of the nodes that take a task gets it.
+/// Strategy for choosing among eligible nodes.
 #[derive(ValueEnum, Clone, Copy, Debug)]
 enum Strategy {
     Spread,
     Binpack,
 }
 
-/// Settings of the cluster.
+/// Cluster configuration options.
 #[derive(Args, Debug, Default)]
 pub struct SpecFlags {
-    /// Tasks kept per slot, the live one included (5)
+    /// Task history retention limit per slot, including the current task (default: 5)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
-    /// How often a node says that it lives (5s)
+    /// Dispatcher heartbeat period (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
-    /// How long a node's certificate lasts (2160h)
+    /// Validity period for node certificates (default: 2160h)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     cert_expiry: Option<Duration>,
-    /// Managers that shall answer: one that is lost is replaced by a node labelled
-    /// swarm.spare-manager=true (0: off)
+    /// Target number of reachable managers; failed managers are replaced by nodes labeled swarm.spare-manager=true (0 to
+    /// disable)
     #[arg(long, value_name = "N")]
     spare_managers: Option<u64>,
-    /// How long a manager must be lost before it is replaced (10m)
+    /// Time before an unreachable manager is replaced (default: 10m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     spare_after: Option<Duration>,
-    /// Which node gets a task that reserves CPUs or memory: spread takes the one with the fewest tasks,
-    /// binpack the fullest that has room (spread)
+    /// Placement strategy for tasks that reserve CPU or memory: "spread" selects the node with the fewest tasks,
+    /// "binpack" the fullest node with enough capacity (default: spread)
     #[arg(long, value_enum, value_name = "spread|binpack")]
     placement_strategy: Option<Strategy>,
-    /// Whether tasks that find no room may displace tasks of services with a lower --priority (false)
+    /// Allow pending tasks to preempt tasks of services with a lower --priority (default: false)
     #[arg(
         long,
         num_args = 0..=1,
@@ -64,7 +64,7 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     preemption: Option<bool>,
-    /// Whether tasks move by themselves, a few at a time, when nodes have become too unequal (false)
+    /// Gradually move tasks when the load across nodes is uneven (default: false)
     #[arg(
         long,
         num_args = 0..=1,
@@ -73,15 +73,15 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     auto_rebalance: Option<bool>,
-    /// Whose users containers have where --userns does not say: host, private or auto (auto in new
-    /// clusters, host in older ones)
+    /// User namespace mode for containers without --userns ("host", "private", "auto") (default: auto in new clusters,
+    /// host in older clusters)
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     default_userns: Option<Userns>,
-    /// What containers get that mount /var/run/docker.sock where --docker-socket does not say: full, read-only or
-    /// off (full)
+    /// API access for containers that mount /var/run/docker.sock without --docker-socket ("full", "read-only", "off")
+    /// (default: full)
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     default_docker_socket: Option<DockerSocket>,
-    /// Whether services may be given --privileged, --device, --pid host and --ipc host (true)
+    /// Allow services to use --privileged, --device, --pid host and --ipc host (default: true)
     #[arg(
         long,
         num_args = 0..=1,
@@ -90,10 +90,10 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     allow_privileged: Option<bool>,
-    /// Entries of the managers' log between two snapshots (10000)
+    /// Number of log entries between Raft snapshots (default: 10000)
     #[arg(long, value_name = "N")]
     snapshot_interval: Option<u64>,
-    /// Whether managers need the unlock key when they start
+    /// Require the unlock key to start a stopped manager
     #[arg(
         long,
         num_args = 0..=1,
@@ -102,10 +102,10 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     autolock: Option<bool>,
-    /// How often each manager keeps a snapshot in its own folder; 0 for never (6h)
+    /// Interval between automatic snapshots in each manager's state directory (0 to disable, default: 6h)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     auto_snapshot_interval: Option<Duration>,
-    /// How many of them it keeps (8)
+    /// Number of automatic snapshots to retain (default: 8)
     #[arg(long, value_name = "N")]
     auto_snapshot_keep: Option<u32>,
     #[arg(long, hide = true)]
@@ -115,25 +115,25 @@ pub struct SpecFlags {
 }
 
 impl SpecFlags {
-    /// Refuses values out of range and settings that are not built.
+    /// Rejects out-of-range values and unsupported options.
     pub fn validate(&self) -> Result<()> {
         reject_unsupported("--max-snapshots", self.max_snapshots.is_some())?;
         reject_unsupported("--external-ca", !self.external_ca.is_empty())?;
         if self.default_userns == Some(Userns::Default) {
-            bail!("--default-userns default: want host, private or auto");
+            bail!("invalid --default-userns \"default\": expected host, private or auto");
         }
         if self.default_docker_socket == Some(DockerSocket::Default) {
-            bail!("--default-docker-socket default: want full, read-only or off");
+            bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
         self.cert_expiry.map_or(Ok(()), validate_expiry)
     }
 
-    /// Settings that change only the validity of certificates.
+    /// Returns options that change only the certificate validity period.
     pub fn from_cert_expiry(expiry: Duration) -> Self {
         Self { cert_expiry: Some(expiry), ..Self::default() }
     }
 
-    /// Whether any setting is given.
+    /// Returns whether any option is set.
     pub fn has_changes(&self) -> bool {
         self.task_history_limit.is_some()
             || self.dispatcher_heartbeat.is_some()
@@ -210,7 +210,7 @@ impl SpecFlags {
         }
     }
 
-    /// Changes the cluster's settings. Returns whether this turned autolock on.
+    /// Updates the cluster spec. Returns whether the update enabled autolock.
     pub async fn apply(&self, client: &Client) -> Result<bool> {
         let mut autolock_enabled = false;
         let edit = |request: &mut UpdateClusterRequest| {
@@ -224,7 +224,7 @@ impl SpecFlags {
     }
 }
 
-/// Refuses a validity out of range.
+/// Fails if the certificate validity period is out of range.
 pub fn validate_expiry(expiry: Duration) -> Result<()> {
     if EXPIRY_RANGE.contains(&expiry) {
         return Ok(());
@@ -237,22 +237,24 @@ pub fn validate_expiry(expiry: Duration) -> Result<()> {
     )
 }
 
-/// Flags of `update`.
+/// Options for `update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
     #[command(flatten)]
     spec: SpecFlags,
-    /// Seal every manager's store under a new key of its own, without a restart
+    /// Re-encrypt each manager's store with a new data key, without a restart
     #[arg(long)]
     rotate_data_keys: bool,
 }
 
 impl UpdateFlags {
-    /// Changes the settings.
+    /// Updates the cluster configuration.
     pub async fn run(self, client: &Client) -> Result<()> {
         self.spec.validate()?;
         if !self.spec.has_changes() && !self.rotate_data_keys {
-            bail!("nothing to update: give at least one flag (see 'swarmctl update --help')");
+            bail!(
+                "no changes specified: at least one flag is required (see 'swarmctl update --help')"
+            );
         }
         let autolock_enabled = self.spec.has_changes() && self.spec.apply(client).await?;
         if self.rotate_data_keys {

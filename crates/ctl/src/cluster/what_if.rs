@@ -6,19 +6,19 @@ use clap::Subcommand;
 use crate::client::Client;
 use crate::dry_run::{self, Change};
 
-/// Events whose effect can be shown.
+/// Events that can be simulated.
 #[derive(Subcommand, Debug)]
 pub enum WhatIfCommand {
-    /// A node is lost: where its tasks would go, and which would not fit
+    /// Show where a failed node's tasks would move and which could not be placed
     NodeDown {
-        /// Node
+        /// Name or ID of the node
         #[arg(value_name = "NODE")]
         node: String,
     },
 }
 
 impl WhatIfCommand {
-    /// Shows the effect of the event.
+    /// Simulates the event and prints its effect.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Self::NodeDown { node } = self;
         dry_run::show(client, Change::NodeDown(node)).await

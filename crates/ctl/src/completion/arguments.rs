@@ -1,4 +1,4 @@
-//! Which arguments of commands name objects: the names of their values tell it.
+//! Attaches completers to arguments, using the value name to determine the object kind.
 
 use std::ffi::OsStr;
 
@@ -9,12 +9,12 @@ use clap_complete::{ArgValueCompleter, CompletionCandidate, PathCompleter};
 use super::names::{self, Kind};
 use crate::target::Target;
 
-/// Commands whose arguments are names that there are not yet. Their flags name what there is.
+/// Commands that take new names as positional arguments. Their flags still refer to existing objects.
 const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
-/// Commands that ask no daemon. Their nodes are hosts of a lab.
+/// Command that uses no daemon; its node arguments are lab hosts.
 const LAB_COMMAND: &str = "lab";
 
-/// The command line with completion of names from the daemon of `target`.
+/// Adds completers that fetch object names from the daemon selected by `target`.
 pub fn with_completers(command: Command, target: &Target) -> Command {
     let parent = command.get_name().to_owned();
     add_completers(command, &parent, target)
@@ -29,7 +29,7 @@ fn add_completers(command: Command, parent: &str, target: &Target) -> Command {
     command.mut_subcommands(|inner| add_completers(inner, &name, target))
 }
 
-/// An argument of the command `name`, which is below `noun`.
+/// Adds a completer to an argument of the subcommand `name` of `parent`.
 fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
     let value = arg.get_value_names().and_then(<[_]>::first).map(|value| value.to_string());
     let value = value.unwrap_or_default();
@@ -52,7 +52,7 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
     if kinds.is_empty() || is_new {
         return arg;
     }
-    // A number follows.
+    // The user continues with a number after `=`.
     let suffix = if value.contains('=') { "=" } else { "" };
     let names = move |prefix: &OsStr| {
         let candidates = names::list(kinds, &target).into_iter().map(|name| name + suffix);
@@ -61,7 +61,7 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
     arg.add(ArgValueCompleter::new(names))
 }
 
-/// What can be copied, and where to: paths here, and containers, whose paths follow.
+/// Completes `cp` arguments with local paths and `CONTAINER:` prefixes.
 fn complete_cp_path(prefix: &OsStr, target: &Target) -> Vec<CompletionCandidate> {
     let containers = names::list(&[Kind::Container, Kind::Task], target).into_iter();
     let mut candidates = matching(containers.map(|name| name + ":"), prefix);
@@ -74,7 +74,7 @@ fn matching(names: impl Iterator<Item = String>, prefix: &OsStr) -> Vec<Completi
     names.filter(|name| name.starts_with(&*prefix)).map(CompletionCandidate::new).collect()
 }
 
-/// What a value of this name stands for.
+/// Returns the object kinds that a value name refers to.
 fn value_kinds(value: &str) -> &'static [Kind] {
     match value {
         "CLIENT" => &[Kind::Client],
@@ -108,7 +108,7 @@ fn value_kinds(value: &str) -> &'static [Kind] {
     }
 }
 
-/// What a command lists, whose names its filters know.
+/// Returns the object kinds that a command lists, for completing filter values.
 fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
     match (parent, name) {
         ("node" | "service" | "stack", "ps") => &[Kind::Task],
@@ -124,7 +124,7 @@ fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
     }
 }
 
-/// The keys of a filter with their values, which the help lists.
+/// Returns the filter keys and their values, as listed in the help.
 fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
     let keys = arg.get_value_parser().possible_values().into_iter().flatten();
     keys.map(|key| {

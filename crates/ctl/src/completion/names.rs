@@ -1,4 +1,4 @@
-//! The names that objects have now.
+//! Fetches the names of existing objects.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::engine::{Engine, path};
 use crate::natural_sort::natural_cmp;
 use crate::target::Target;
 
-/// How long somebody who types waits for names, if the daemon or the cluster is slow.
+/// Timeout for fetching names, so that a slow daemon does not block the prompt.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Kinds of objects that have names.
+/// Kind of named object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Client,
@@ -41,12 +41,12 @@ pub enum Kind {
     Volume,
 }
 
-/// The names of all objects of these kinds; none if nobody tells them in time.
+/// Returns the sorted names of all objects of these kinds, or an empty list on timeout.
 pub fn list(kinds: &[Kind], target: &Target) -> Vec<String> {
     if kinds == [Kind::Context] {
         return contexts().unwrap_or_default();
     }
-    // What asks for names waits for them.
+    // Completers are synchronous, so block on a temporary runtime.
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
@@ -62,7 +62,7 @@ pub fn list(kinds: &[Kind], target: &Target) -> Vec<String> {
 async fn fetch_all(kinds: &[Kind], target: &Target) -> Vec<String> {
     let Ok(client) = Client::connect(target).await else { return Vec::new() };
     let results = join_all(kinds.iter().map(|kind| fetch_kind(*kind, &client))).await;
-    // A worker knows its containers, but no services.
+    // Ignore errors: a worker can list containers, but not services.
     results.into_iter().filter_map(Result::ok).flatten().collect()
 }
 
@@ -132,7 +132,7 @@ fn image_names(image: &Value) -> Vec<String> {
     strings(image["RepoTags"].as_array().into_iter().flatten())
 }
 
-/// That of a task is the task's, without its id: web.1.
+/// Returns a container's names. Task containers use the task name without the ID, such as `web.1`.
 fn container_names(container: &Value) -> Vec<String> {
     let is_task = !container["Labels"][TASK_LABEL].is_null();
     let names = strings(container["Names"].as_array().into_iter().flatten());

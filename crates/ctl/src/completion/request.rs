@@ -1,24 +1,25 @@
-//! What somebody has typed, as the shells tell it, and answers as they take them.
+//! Shell-specific parsing of completion requests and formatting of candidates.
 
 use std::ffi::OsString;
 
 use clap_complete::CompletionCandidate;
 
-/// A shell that asks.
+/// Shell that requested the completion.
 pub enum ShellKind {
-    /// It takes `=` and `:` for ends of words, if these are among its signs for that.
+    /// Bash, with its word-break characters, which may include `=` and `:`.
     Bash(String),
     Zsh,
     Fish,
 }
 
-/// The words of a line up to the place where somebody types. The last one is not complete, and may be empty.
+/// Command line up to the cursor. The last argument is incomplete and may be empty.
 pub struct CommandLine {
     pub args: Vec<OsString>,
 }
 
 impl CommandLine {
-    /// Reads what a script hands over: the shell's name and the words; from bash its signs between words, and the line.
+    /// Parses a script's arguments: the shell name, followed by the command-line arguments or, for Bash, the word-break
+    /// characters and the raw line.
     pub fn parse(request: &[OsString]) -> Option<(ShellKind, Self)> {
         let (shell, rest) = request.split_first()?;
         match (shell.to_str()?, rest) {
@@ -32,21 +33,21 @@ impl CommandLine {
         }
     }
 
-    /// The word that is being typed.
+    /// Returns the argument under the cursor.
     pub fn current(&self) -> &str {
         self.args.last().and_then(|arg| arg.to_str()).unwrap_or_default()
     }
 }
 
 impl ShellKind {
-    /// A candidate as the shell takes it.
+    /// Formats a candidate as an output line for this shell.
     pub fn format_candidate(&self, candidate: &CompletionCandidate, line: &CommandLine) -> String {
         let value = candidate.get_value().to_string_lossy();
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();
         match self {
             Self::Bash(word_breaks) => {
-                // What stands before such a sign is another word to it.
+                // Bash treats the text before a break character as a separate word.
                 let break_index =
                     line.current().rfind(|c: char| ":=".contains(c) && word_breaks.contains(c));
                 let rest =
@@ -59,7 +60,7 @@ impl ShellKind {
     }
 }
 
-/// The words of a line of shell, of which the last may lack its closing quote.
+/// Splits a shell line into arguments. The closing quote of the last argument may be missing.
 fn split(line: &str) -> Vec<String> {
     let closed = |quote: &'static str| Some((quote, shlex::split(&format!("{line}{quote}"))?));
     let (quote, mut args) = ["", "\"", "'"].into_iter().find_map(closed).unwrap_or_default();

@@ -1,21 +1,21 @@
 #compdef swarmctl
-# Completion of swarmctl for zsh.
+# Zsh completion for swarmctl.
 _swarmctl() {
     local line
-    local -a whole begun
+    local -a full prefixes
     for line in "${(@f)$(swarmctl __complete zsh "${(@Q)words[1,CURRENT]}" 2>/dev/null)}"; do
         case "${line%%:*}" in
             '') ;;
-            # More follows what ends so.
-            *[=/\\]) begun+=("$line") ;;
-            *) whole+=("$line") ;;
+            # Do not append a space to a partial completion such as `key=` or `dir/`.
+            *[=/\\]) prefixes+=("$line") ;;
+            *) full+=("$line") ;;
         esac
     done
-    (( $#whole )) && _describe -V swarmctl whole
-    (( $#begun )) && _describe -V swarmctl begun -S ''
+    (( $#full )) && _describe -V swarmctl full
+    (( $#prefixes )) && _describe -V swarmctl prefixes -S ''
 }
 
-# Read as a file of $fpath, it is called at once.
+# When autoloaded from $fpath, run the completion immediately.
 if [[ ${funcstack[1]} == _swarmctl ]]; then
     _swarmctl "$@"
 else

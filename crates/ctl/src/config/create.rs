@@ -7,28 +7,28 @@ use swarm_api::{Annotations, ConfigSpec, CreateConfigRequest};
 use crate::client::{Client, call};
 use crate::{input, labels, output};
 
-/// Data must be smaller than this, in bytes.
+/// Exclusive upper limit on the size of config data in bytes.
 pub const MAX_DATA_SIZE: usize = 1000 * 1024;
 
-/// Flags of `config create`.
+/// Options for `config create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Label; repeatable
+    /// Set a config label (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// "golang": the data is a template that is filled in for each task
+    /// Template driver ("golang" expands the data as a template for each task)
     #[arg(long, value_name = "DRIVER")]
     template_driver: Option<String>,
-    /// Name
+    /// Config name
     #[arg(value_name = "CONFIG")]
     name: String,
-    /// File with the data; "-" is stdin
+    /// File to read the data from ('-' for STDIN)
     #[arg(value_name = "FILE|-")]
     file: Option<String>,
 }
 
 impl CreateFlags {
-    /// Makes the config and shows its id.
+    /// Creates the config and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         swarm_api::name::validate_file(&self.name)?;
         let Some(file) = &self.file else { bail!("config file is required (\"-\" for stdin)") };

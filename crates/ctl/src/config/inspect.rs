@@ -9,18 +9,18 @@ use crate::client::{Client, call};
 use crate::inspect::PrettyFlags;
 use swarm_docker_types::time::rfc3339;
 
-/// Flags of `config inspect`.
+/// Options for `config inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     page: PrettyFlags,
-    /// Configs
+    /// Configs to inspect
     #[arg(value_name = "CONFIG", required = true)]
     configs: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the configs.
+    /// Prints the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut configs, mut errors) = (Vec::new(), Vec::new());
         for config in self.configs {

@@ -20,10 +20,10 @@ const COLUMNS: &[Column] =
 
 const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
-/// Flags of `config ls`.
+/// Options for `config ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only configs with this; repeatable
+    /// Filter output based on conditions provided (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

@@ -8,10 +8,10 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments of `config rm`.
+/// Options for `config rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Configs
+    /// Configs to remove
     #[arg(value_name = "CONFIG", required = true)]
     configs: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `swarmctl attach`: the streams of a running container's first process.
+//! `swarmctl attach`: attaches to the standard streams of a container's main process.
 
 use std::future::pending;
 
@@ -14,28 +14,28 @@ use super::wait::ExitWaiter;
 use crate::client::Client;
 use crate::error::SilentExit;
 
-/// Flags of `attach`.
+/// Options for `attach`.
 #[derive(Args, Debug)]
 pub struct AttachFlags {
-    /// Keys that leave the container running, such as ctrl-p,ctrl-q
+    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS", default_value = "")]
     detach_keys: String,
-    /// Do not pass standard input on
+    /// Do not attach STDIN
     #[arg(long)]
     no_stdin: bool,
-    /// Pass the signals that this command gets on to the container
+    /// Proxy all received signals to the process
     #[arg(long, default_value = "true", value_name = "true|false",
           action = clap::ArgAction::Set)]
     sig_proxy: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task
+    /// Container, task (e.g., web.1) or single-task service
     #[arg(value_name = "CONTAINER")]
     container: String,
 }
 
 impl AttachFlags {
-    /// Ends with the container, and with its exit code.
+    /// Attaches until the container exits, and propagates its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         if !container.is_running() {
@@ -51,19 +51,20 @@ impl AttachFlags {
     }
 }
 
-/// A user who stays with a container.
+/// Client session attached to a container.
 pub struct AttachSession {
-    /// As the user has written them.
+    /// Unparsed detach key sequence.
     pub detach_keys: String,
     pub attach_stdin: bool,
-    /// Those that are for the container.
+    /// Signals to forward to the container.
     pub signals: Option<Signals>,
-    /// For the exit code.
+    /// Pending wait request that yields the exit code.
     pub exit_waiter: ExitWaiter,
 }
 
 impl AttachSession {
-    /// Listens to the container, has `start` start it, and stays until its end. That ends this command too, with its exit code.
+    /// Attaches to the container, awaits `start`, and relays the streams until the container exits or the user detaches.
+    /// Propagates the container's exit code.
     pub async fn attach(
         self,
         container: &ResolvedContainer,

@@ -1,4 +1,4 @@
-//! `swarmctl commit`: an image of a container.
+//! `swarmctl commit`: creates an image from a container.
 
 use anyhow::Result;
 use clap::Args;
@@ -9,33 +9,33 @@ use crate::client::Client;
 use crate::engine::path;
 use crate::output;
 
-/// Flags of `commit`.
+/// Options for `commit`.
 #[derive(Args, Debug)]
 pub struct CommitFlags {
-    /// Who has made it
+    /// Author of the image
     #[arg(short, long, default_value = "")]
     author: String,
-    /// What it is
+    /// Commit message
     #[arg(short, long, default_value = "")]
     message: String,
-    /// Instruction of a Dockerfile for the image, as 'CMD ["sh"]'; repeatable
+    /// Apply a Dockerfile instruction to the created image (e.g., 'CMD ["sh"]', repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// Let the container go on meanwhile
+    /// Do not pause the container during the commit
     #[arg(long)]
     no_pause: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task
+    /// Container, task (e.g., web.1) or single-task service
     #[arg(value_name = "CONTAINER")]
     container: String,
-    /// Name of the image
+    /// Name of the new image
     #[arg(value_name = "NAME[:TAG]", default_value = "")]
     image: String,
 }
 
 impl CommitFlags {
-    /// Makes the image on the container's node, and prints its id.
+    /// Creates the image on the container's node and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         let mut query = vec![

@@ -1,5 +1,4 @@
-//! `swarmctl cp`: copies files into a container, out of it, and from one to another, wherever they are. They travel as an archive
-//! (tar).
+//! `swarmctl cp`: copies files to, from and between containers on any node, as a tar stream.
 
 mod archive;
 mod target;
@@ -29,40 +28,40 @@ use crate::client::Client;
 use crate::engine::{Body, has_status, stream_body};
 use crate::output;
 
-/// Standard input or output in the place of a path.
+/// Path argument that selects stdin or stdout.
 const STDIO_PATH: &str = "-";
-/// Pieces of an archive that wait for a slow disk or node.
+/// Number of archive chunks buffered for a slow disk or node.
 const QUEUE_CAPACITY: usize = 4;
-/// What the engine tells of a path, as JSON in base 64.
+/// Response header with the path's metadata as base64-encoded JSON.
 const STAT_HEADER: &str = "x-docker-container-path-stat";
-/// The bit of Go's file modes for folders.
+/// Directory bit of Go's `os.FileMode`.
 const MODE_DIR: u32 = 1 << 31;
-/// Links that are followed one after the other, as with Linux.
+/// Maximum number of symlinks to follow, matching Linux.
 const MAX_SYMLINKS: usize = 40;
 
-/// Flags of `cp`.
+/// Options for `cp`.
 #[derive(Args, Debug)]
 pub struct CpFlags {
-    /// Keep user and group of each file
+    /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
     archive: bool,
-    /// Copy what a link leads to in the place of the link
+    /// Always follow symlinks in the source path
     #[arg(short = 'L', long)]
     follow_link: bool,
     #[arg(short, long, hide = true)]
     quiet: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// What to copy: CONTAINER:PATH, or a path here; "-" is an archive (tar) on standard input
+    /// Source: CONTAINER:PATH, a local path, or '-' to read a tar archive from STDIN
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// Where to: CONTAINER:PATH, or a path here; "-" writes an archive (tar) to standard output
+    /// Destination: CONTAINER:PATH, a local path, or '-' to write a tar archive to STDOUT
     #[arg(value_name = "DEST")]
     dest: String,
 }
 
 impl CpFlags {
-    /// Copies, and says nothing if that succeeds.
+    /// Copies the files. Produces no output on success.
     pub async fn run(self, client: &Client) -> Result<()> {
         let open = async |name: &str| {
             let container = self.node.find(client, name).await?;
@@ -79,7 +78,7 @@ impl CpFlags {
                 container.get(&source, path, dir).await
             }
             (Location::Local(_), Location::Local(_)) => {
-                bail!("name a container on one side, such as web.1:/etc/hosts")
+                bail!("must specify at least one container path, such as web.1:/etc/hosts")
             }
             (Location::Container(from, requested), Location::Container(to, dir)) => {
                 let (from, to) = (open(from).await?, open(to).await?);
@@ -96,7 +95,7 @@ impl CpFlags {
     }
 }
 
-/// Where a link leads to.
+/// Resolves `path` if it is a symlink.
 fn resolve_symlink(path: &str) -> Result<Cow<'_, str>> {
     if !Path::new(path).is_symlink() {
         return Ok(path.into());
@@ -105,7 +104,7 @@ fn resolve_symlink(path: &str) -> Result<Cow<'_, str>> {
     Ok(resolved.to_string_lossy().into_owned().into())
 }
 
-/// What the engine tells of a path.
+/// Path metadata reported by the engine.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PathStat {
@@ -120,7 +119,7 @@ struct ContainerFs {
 }
 
 impl ContainerFs {
-    /// Copies a path of this host into the container, under its own name if the destination has none.
+    /// Copies a local path into the container. The copy is named `source_name` if `dest` is an existing directory.
     async fn put(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
         if path == STDIO_PATH {
             let (writer, body) = upload();
@@ -128,7 +127,7 @@ impl ContainerFs {
                 io::copy(&mut io::stdin().lock(), &mut { writer })
             });
             self.write(dest, body).await?;
-            return read_task.await?.map(drop).context("cannot read the archive");
+            return read_task.await?.map(drop).context("failed to read archive");
         }
         fs::symlink_metadata(path).with_context(|| path.to_owned())?;
         let name_source = if path.ends_with("/.") || path == "." { path } else { &source_name };
@@ -137,26 +136,26 @@ impl ContainerFs {
         let source = path.to_owned();
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
-        // If the node gives up, it says why, and packing fails only because of that.
+        // Check the upload first: if the node aborts, packing fails only as a side effect.
         self.write(&dir, body).await?;
         pack_task.await?.with_context(|| path.to_owned())
     }
 
-    /// Copies a path of the container to this host. The copy is named after `requested`, the user's argument: with `-L`, the
-    /// container chooses `path`, and could otherwise overwrite any file below the destination.
+    /// Copies a container path to the local filesystem. The copy is named after `requested`, the user's argument,
+    /// because with `-L` the container controls `path` and could otherwise overwrite any file below the destination.
     async fn get(&self, path: &str, requested: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
             let mut archive =
                 self.read(path, &base_name(requested)).await?.into_body().into_data_stream();
             while let Some(chunk) = archive.next().await {
-                output::raw(&chunk.context("the connection to the container was lost")?)?;
+                output::raw(&chunk.context("lost connection to the container")?)?;
             }
             return Ok(());
         }
         let is_dir = fs::metadata(dest).ok().map(|metadata| metadata.is_dir());
         let target = Target::resolve(requested, dest, is_dir)?;
         if !Path::new(&target.dir).is_dir() {
-            bail!("there is no folder {}", target.dir);
+            bail!("no such directory: {}", target.dir);
         }
         let mut archive = self.read(path, &target.name).await?.into_body().into_data_stream();
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
@@ -165,9 +164,9 @@ impl ContainerFs {
             archive::unpack(ChannelReader::new(receiver), &target, keep_owners)
         });
         while let Some(chunk) = archive.next().await {
-            let chunk = chunk.context("the connection to the container was lost");
+            let chunk = chunk.context("lost connection to the container");
             if sender.send(chunk?).await.is_err() {
-                // Unpacking has failed, and says why below.
+                // Unpacking failed; the error is returned below.
                 break;
             }
         }
@@ -175,7 +174,7 @@ impl ContainerFs {
         unpack_task.await?
     }
 
-    /// What of the container is to be copied: the path, or where it leads to.
+    /// Returns the source path, resolving symlinks if `follow` is set.
     async fn resolve_source(&self, path: &str, follow: bool) -> Result<String> {
         let mut path = path.to_owned();
         for _ in 0..MAX_SYMLINKS {
@@ -187,10 +186,10 @@ impl ContainerFs {
             let dir = Path::new(&path).parent().unwrap_or(Path::new("/"));
             path = dir.join(link).to_string_lossy().into_owned();
         }
-        bail!("{}:{path} is a link that leads to itself", self.container.name())
+        bail!("{}:{path}: too many levels of symbolic links", self.container.name())
     }
 
-    /// Whether the path is a folder of the container; `None` if it does not exist.
+    /// Returns whether the container path is a directory, or `None` if it does not exist.
     async fn is_dir(&self, path: &str) -> Result<Option<bool>> {
         Ok(self.stat(path).await?.map(|stat| stat.mode & MODE_DIR != 0))
     }
@@ -200,30 +199,32 @@ impl ContainerFs {
         let response = match self.container.engine.request(Method::HEAD, url).await {
             Ok(response) => response,
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Ok(None),
-            // Such an answer has no body, so that it gives no reason.
+            // A HEAD response has no body, so the engine's error message is unavailable.
             Err(error) if has_status(&error, StatusCode::BAD_REQUEST) => {
-                bail!("{}:{path} is no folder", self.container.name())
+                bail!("{}:{path} is not a directory", self.container.name())
             }
             Err(error) => return Err(error),
         };
-        let header =
-            response.headers().get(STAT_HEADER).context("the engine tells nothing of the path")?;
-        let stat = STANDARD.decode(header).context("the engine's answer")?;
-        Ok(Some(serde_json::from_slice(&stat).context("the engine's answer")?))
+        let header = response
+            .headers()
+            .get(STAT_HEADER)
+            .context("engine response has no path stat header")?;
+        let stat = STANDARD.decode(header).context("failed to decode path stat header")?;
+        Ok(Some(serde_json::from_slice(&stat).context("failed to parse path stat header")?))
     }
 
-    /// An archive of the path, whose entries begin with `name`; if that is empty, of what is in the folder.
+    /// Downloads `path` as an archive with entries under `name`. An empty `name` selects the directory's contents.
     async fn read(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
         let url = self.container.path("archive", &[("path", path), ("name", name)]);
         match self.container.engine.request(Method::GET, url).await {
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
-                bail!("{}:{path}: no such file or folder", self.container.name())
+                bail!("{}:{path}: no such file or directory", self.container.name())
             }
             response => response,
         }
     }
 
-    /// Unpacks an archive in a folder of the container.
+    /// Extracts an archive into a container directory.
     async fn write(&self, dir: &str, archive: Body) -> Result<()> {
         let keep = if self.keep_owners { "1" } else { "0" };
         let path = self.container.path("archive", &[("path", dir), ("copyUIDGID", keep)]);
@@ -233,7 +234,7 @@ impl ContainerFs {
     }
 }
 
-/// A body, and the writer that fills it.
+/// Returns a writer and the streaming request body that it feeds.
 fn upload() -> (ChannelWriter, Body) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (ChannelWriter(sender), stream_body(ReceiverStream::new(receiver).map(Ok)))

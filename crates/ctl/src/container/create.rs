@@ -1,5 +1,4 @@
-//! `swarmctl create`, and how `run` makes its container: the flags become the engine's request, and an image that is missing is
-//! pulled.
+//! `swarmctl create`, also used by `run`: builds the create request from the flags and pulls the image if it is missing.
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
@@ -20,7 +19,7 @@ use crate::engine::json_progress::ProgressOutput;
 use crate::engine::{Engine, has_status, path};
 use crate::{image, output};
 
-/// When an image is pulled.
+/// Image pull policy.
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
 enum PullPolicy {
     Always,
@@ -29,27 +28,27 @@ enum PullPolicy {
     Never,
 }
 
-/// Flags of `create` and `run`. Their names are Docker's.
+/// Options shared by `create` and `run`, named as in Docker.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     #[command(flatten)]
     pub node: NodeFlag,
-    /// Name; the engine finds one if none is given
+    /// Assign a name to the container (generated if empty)
     #[arg(long, default_value = "")]
     name: String,
-    /// When to pull the image
+    /// Pull policy for the image
     #[arg(long, value_enum, default_value = "missing")]
     pull: PullPolicy,
-    /// Pull without showing how it goes
+    /// Suppress the pull output
     #[arg(short, long)]
     quiet: bool,
-    /// Platform of the image, as linux/arm64
+    /// Platform of the image (e.g., linux/arm64)
     #[arg(long, default_value = "", value_name = "OS/ARCH")]
     platform: String,
-    /// Remove the container at its end, with its volumes that have no name
+    /// Automatically remove the container and its anonymous volumes when it exits
     #[arg(long)]
     rm: bool,
-    /// When to start it again: no, on-failure[:N], always, unless-stopped
+    /// Restart policy to apply when the container exits ("no", "on-failure[:N]", "always", "unless-stopped")
     #[arg(long, default_value = "no", value_name = "POLICY")]
     restart: String,
     #[command(flatten)]
@@ -62,10 +61,10 @@ pub struct CreateFlags {
     limits: LimitFlags,
     #[command(flatten)]
     security: SecurityFlags,
-    /// Show this help
+    /// Print usage
     #[arg(long, action = ArgAction::Help)]
     help: Option<bool>,
-    /// Image, and what it runs in place of its own command
+    /// Image to run, optionally followed by a command and its arguments
     #[arg(
         value_name = "IMAGE [COMMAND] [ARG]",
         required = true,
@@ -75,7 +74,7 @@ pub struct CreateFlags {
     command: Vec<String>,
 }
 
-/// Flags of `create` alone.
+/// Options for `create`.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct CreateCommandFlags {
@@ -84,7 +83,7 @@ pub struct CreateCommandFlags {
 }
 
 impl CreateCommandFlags {
-    /// Makes the container and prints its id.
+    /// Creates the container and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         Ok(output::line(self.create.create(client, true).await?)?)
     }
@@ -99,7 +98,7 @@ impl CreateFlags {
         self.process.interactive
     }
 
-    /// How the user is to be connected with the container.
+    /// Returns the options for attaching to the container's streams.
     pub fn streams(&self, detach_keys: &str) -> Result<StreamOptions> {
         Ok(StreamOptions {
             attach_stdin: self.process.interactive,
@@ -109,10 +108,10 @@ impl CreateFlags {
         })
     }
 
-    /// Makes the container and returns its id. Somebody is to listen to it from the start if it `is_attached`.
+    /// Creates the container and returns its ID. `is_attached` indicates that a client will attach before the container starts.
     pub async fn create(&self, client: &Client, is_attached: bool) -> Result<String> {
         let engine = self.node.engine(client);
-        let (name, _) = self.command.split_first().context("there is no image")?;
+        let (name, _) = self.command.split_first().context("an image is required")?;
         if name.starts_with('-') {
             bail!("unknown flag: {name} (see 'swarmctl run --help')");
         }
@@ -128,14 +127,14 @@ impl CreateFlags {
                 if self.pull == PullPolicy::Missing
                     && has_status(&error, StatusCode::NOT_FOUND) =>
             {
-                // As for a service: an image that was built on a node is nowhere else.
+                // As for services, try other nodes first: a locally built image exists only on the node that built it.
                 let is_copied = self.platform.is_empty()
                     && match image::find_source(client, name).await {
                         Some(source) => image::copy(&source, &engine, name, true).await?,
                         None => false,
                     };
                 if !is_copied {
-                    output::diagnostic(format_args!("{error}: pulling it"));
+                    output::diagnostic(format_args!("{error}; pulling from registry"));
                     self.pull(&engine, name).await?;
                 }
                 engine.post(create, &config).await?
@@ -145,19 +144,19 @@ impl CreateFlags {
         for warning in response["Warnings"].as_array().into_iter().flatten() {
             output::diagnostic(format_args!("WARNING: {}", warning.as_str().unwrap_or_default()));
         }
-        let id = response["Id"].as_str().context("the engine told no id")?;
+        let id = response["Id"].as_str().context("engine response contains no container ID")?;
         Ok(id.to_owned())
     }
 
     async fn pull(&self, engine: &Engine, image: &str) -> Result<()> {
-        // The output belongs to the container.
+        // Stdout is reserved for the container's output.
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stderr };
         interruptible(image::pull(engine, image, &self.platform, progress)).await
     }
 
-    /// The request for the container.
+    /// Builds the body of the container create request.
     fn to_config(&self, is_attached: bool) -> Result<Value> {
-        let (image, command) = self.command.split_first().context("there is no image")?;
+        let (image, command) = self.command.split_first().context("an image is required")?;
         let (mut config, mut host) = (json!({}), json!({}));
         config["Image"] = json!(image);
         if !command.is_empty() {
@@ -178,7 +177,7 @@ impl CreateFlags {
 pub fn restart_policy(text: &str) -> Result<Value> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
     let max_retries: u32 = max_retries.parse().ok().with_context(|| {
-        format!("invalid restart policy \"{text}\": want a number of times after the colon")
+        format!("invalid restart policy \"{text}\": maximum retry count must be an integer")
     })?;
     Ok(json!({ "Name": name, "MaximumRetryCount": max_retries }))
 }

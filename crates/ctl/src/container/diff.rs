@@ -1,4 +1,4 @@
-//! `swarmctl diff`: what a container has changed of its image's files.
+//! `swarmctl diff`: lists the changes to a container's filesystem.
 
 use anyhow::Result;
 use clap::Args;
@@ -8,21 +8,21 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
-/// Letters for changed, added and deleted.
+/// Markers for changed, added and deleted paths.
 const KINDS: [&str; 3] = ["C", "A", "D"];
 
-/// Flags of `diff`.
+/// Options for `diff`.
 #[derive(Args, Debug)]
 pub struct DiffFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task
+    /// Container, task (e.g., web.1) or single-task service
     #[arg(value_name = "CONTAINER")]
     container: String,
 }
 
 impl DiffFlags {
-    /// Lists the files.
+    /// Lists the changed paths.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         let changes = container.engine.get(container.path("changes", &[])).await?;

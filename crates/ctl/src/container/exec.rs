@@ -1,4 +1,4 @@
-//! `swarmctl exec`: runs a command in a container, wherever it is, with the user's own streams or terminal.
+//! `swarmctl exec`: runs a command in a container on any node, attached to the local streams or terminal.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -13,48 +13,48 @@ use crate::error::SilentExit;
 use crate::output;
 use crate::service::{parse_env, read_env_file};
 
-/// Flags of `exec`.
+/// Options for `exec`.
 #[derive(Args, Debug)]
 pub struct ExecFlags {
-    /// Run it without waiting for it or showing its output
+    /// Detached mode: run the command in the background
     #[arg(short, long, conflicts_with = "interactive")]
     detach: bool,
-    /// Keys that leave the command running, such as ctrl-p,ctrl-q
+    /// Override the key sequence for detaching (e.g., ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS", default_value = "")]
     detach_keys: String,
-    /// Variable KEY=VALUE; KEY alone takes the value it has here
+    /// Set environment variables (KEY alone uses the local value)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// File with variables
+    /// Read in a file of environment variables
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Pass standard input on
+    /// Keep STDIN open and forward it to the command
     #[arg(short, long)]
     interactive: bool,
-    /// Give it all capabilities, whatever the container has
+    /// Grant all capabilities to the command
     #[arg(long)]
     privileged: bool,
-    /// Give it a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     tty: bool,
-    /// User it runs as: NAME|UID[:GROUP|GID]
+    /// Username or UID (format: NAME|UID[:GROUP|GID])
     #[arg(short, long, value_name = "USER", default_value = "")]
     user: String,
-    /// Folder it runs in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR", default_value = "")]
     workdir: String,
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task
+    /// Container, task (e.g., web.1) or single-task service
     #[arg(value_name = "CONTAINER")]
     container: String,
-    /// Command and its arguments
+    /// Command to execute, with its arguments
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<String>,
 }
 
 impl ExecFlags {
-    /// Runs the command and ends with its exit code.
+    /// Runs the command and propagates its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
         let streams = StreamOptions {
             attach_stdin: self.interactive,
@@ -105,7 +105,7 @@ impl ExecFlags {
     }
 }
 
-/// A command that cannot be run ends this one as a shell would end.
+/// Reports a failure to start the command and converts it to a shell-style exit code.
 fn start_failure(error: anyhow::Error) -> anyhow::Error {
     let api_error = error.downcast_ref::<ApiError>();
     let Some((api_error, code)) =
@@ -117,13 +117,13 @@ fn start_failure(error: anyhow::Error) -> anyhow::Error {
     SilentExit(code).into()
 }
 
-/// Ends as the command has.
+/// Propagates the exit code of the exec instance.
 async fn exit_status(container: &ResolvedContainer, id: &str) -> Result<()> {
     let inspect = container.engine.get(path(&["exec", id, "json"], &[])).await?;
     match inspect["ExitCode"].as_i64() {
         Some(0) => Ok(()),
         Some(code) => Err(SilentExit(u8::try_from(code).unwrap_or(u8::MAX)).into()),
-        None => bail!("the connection to the command was lost: it has not ended"),
+        None => bail!("lost connection to the command, which is still running"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `swarmctl export`: all files of a container as an archive (tar).
+//! `swarmctl export`: exports a container's filesystem as a tar archive.
 
 use std::path::PathBuf;
 
@@ -10,15 +10,15 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::engine::archive;
 
-/// Flags of `export`.
+/// Options for `export`.
 #[derive(Args, Debug)]
 pub struct ExportFlags {
-    /// File to write, in place of standard output
+    /// Write to a file instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task
+    /// Container, task (e.g., web.1) or single-task service
     #[arg(value_name = "CONTAINER")]
     container: String,
 }

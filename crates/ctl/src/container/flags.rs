@@ -1,5 +1,5 @@
-//! Flags for containers that are made by hand, and the fields of the engine's request that they become. Their values are
-//! Docker's: the engine reads most of them, and refuses what it cannot do.
+//! Flags for standalone containers and their conversion to create request fields. Values use Docker's syntax; the engine
+//! parses most of them and rejects unsupported values.
 
 pub mod limits;
 pub mod network;
@@ -13,7 +13,7 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Sets those fields that have a value.
+/// Sets the fields that are not null.
 fn set<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
     for (name, value) in fields {
         if !value.is_null() {
@@ -22,17 +22,17 @@ fn set<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
     }
 }
 
-/// A list, or null if it is empty.
+/// Returns a JSON array, or null if `values` is empty.
 fn list<T: Serialize>(values: &[T]) -> Value {
     if values.is_empty() { Value::Null } else { json!(values) }
 }
 
-/// `KEY=VALUE`s as an object, or null if there are none.
+/// Parses `KEY=VALUE` pairs into a JSON object, or null if `values` is empty.
 fn pairs(flag: &str, values: &[String]) -> Result<Value> {
     let mut map = BTreeMap::new();
     for value in values {
         let Some((key, value)) = value.split_once('=').filter(|(key, _)| !key.is_empty()) else {
-            bail!("invalid {flag} \"{value}\": want KEY=VALUE");
+            bail!("invalid {flag} \"{value}\": expected KEY=VALUE");
         };
         map.insert(key, value);
     }

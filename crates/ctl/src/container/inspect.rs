@@ -7,20 +7,20 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::inspect::{FormatFlags, print};
 
-/// Flags of `container inspect`.
+/// Options for `container inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
-    /// Containers, or tasks (web.1)
+    /// Containers or tasks (e.g., web.1)
     #[arg(value_name = "CONTAINER", required = true)]
     containers: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows all there is to say of the containers.
+    /// Prints detailed information on the containers.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut containers, mut errors) = (Vec::new(), Vec::new());
         for name in &self.containers {

@@ -1,4 +1,4 @@
-//! Commands that do one thing with each container that is named: `stop`, `restart`, `kill`, `pause`, `unpause`.
+//! Lifecycle commands that apply to multiple containers: `stop`, `restart`, `kill`, `pause` and `unpause`.
 
 use anyhow::Result;
 use clap::Args;
@@ -10,21 +10,21 @@ use crate::client::Client;
 use crate::error::join_errors;
 use crate::output;
 
-/// Containers for which something is done at the same time.
+/// Maximum number of concurrent requests.
 const MAX_CONCURRENCY: usize = 32;
 
-/// Flags of `pause` and `unpause`.
+/// Containers to operate on; also the options for `pause` and `unpause`.
 #[derive(Args, Debug)]
 pub struct ContainersFlags {
     #[command(flatten)]
     pub node: NodeFlag,
-    /// Containers, or tasks (web.1)
+    /// Containers or tasks (e.g., web.1)
     #[arg(value_name = "CONTAINER", required = true)]
     pub containers: Vec<String>,
 }
 
 impl ContainersFlags {
-    /// Makes the `call` for all containers at once, and prints those for which it succeeds.
+    /// Sends `action` to all containers concurrently and prints the name of each container that succeeded.
     pub async fn run(
         self,
         client: &Client,
@@ -50,13 +50,13 @@ impl ContainersFlags {
     }
 }
 
-/// Flags of `stop` and `restart`.
+/// Options for `stop` and `restart`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
-    /// Signal that asks it to stop
+    /// Signal to send to the container
     #[arg(short, long, value_name = "SIGNAL", default_value = "")]
     signal: String,
-    /// Seconds until it is killed after that; -1 for never
+    /// Seconds to wait before killing the container (-1 to wait indefinitely)
     #[arg(
         short,
         long,
@@ -70,17 +70,17 @@ pub struct StopFlags {
 }
 
 impl StopFlags {
-    /// Stops the containers, or has them begin anew.
+    /// Stops or restarts the containers.
     pub async fn run(self, client: &Client, action: &str) -> Result<()> {
         let time = self.time.map(|time| time.to_string()).unwrap_or_default();
         self.targets.run(client, action, &[("signal", &self.signal), ("t", &time)]).await
     }
 }
 
-/// Flags of `kill`.
+/// Options for `kill`.
 #[derive(Args, Debug)]
 pub struct KillFlags {
-    /// Signal to send
+    /// Signal to send to the container
     #[arg(short, long, value_name = "SIGNAL", default_value = "KILL")]
     signal: String,
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub struct KillFlags {
 }
 
 impl KillFlags {
-    /// Sends the signal to the containers' first processes.
+    /// Sends the signal to each container's main process.
     pub async fn run(self, client: &Client) -> Result<()> {
         self.targets.run(client, "kill", &[("signal", &self.signal)]).await
     }

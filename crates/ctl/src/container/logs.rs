@@ -1,4 +1,4 @@
-//! `swarmctl logs`: what a container has written. A service's tasks are shown together.
+//! `swarmctl logs`: fetches the logs of a container or task, or the merged logs of a service.
 
 use std::time::SystemTime;
 
@@ -16,10 +16,10 @@ use crate::client::Client;
 use crate::engine::has_status;
 use crate::service::LogsFlags;
 
-/// Flags of `logs`.
+/// Options for `logs`.
 #[derive(Args, Debug)]
 pub struct ContainerLogsFlags {
-    /// Only up to a time (2026-01-02T15:04:05Z) or age (10m); of a container, not of a service
+    /// Show logs before a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m); standalone containers only
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     #[command(flatten)]
@@ -29,13 +29,13 @@ pub struct ContainerLogsFlags {
 }
 
 impl ContainerLogsFlags {
-    /// Shows the log of the container with this name, or else that of the service or task.
+    /// Prints the logs of the named container, falling back to a service or task.
     pub async fn run(mut self, client: &Client) -> Result<()> {
         let common = &self.common;
         let container = match self.node.find(client, &common.reference).await {
             Ok(container) if !container.is_task() => container,
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
-            // A task, or a service with any number of them.
+            // The reference is a task or a service.
             _ if self.until.is_some() => bail!("--until is not supported for services and tasks"),
             result => {
                 let task =

@@ -1,4 +1,4 @@
-//! `swarmctl ps`, which is `container ls`.
+//! `swarmctl ps`, also available as `container ls`.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -33,7 +33,7 @@ const CLUSTER_COLUMNS: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES];
 const CLUSTER_COLUMNS_WITH_SIZE: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES, SIZE];
-/// Characters of ids and commands that a table shows.
+/// Lengths of truncated IDs and commands in characters.
 const SHORT_ID_LEN: usize = 12;
 const MAX_COMMAND_LEN: usize = 20;
 
@@ -55,16 +55,16 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("volume", &[]),
 ]);
 
-/// Flags of `ps`.
+/// Options for `ps`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Also those that do not run
+    /// Show all containers (default shows just running)
     #[arg(short, long)]
     all: bool,
-    /// Only containers with this; repeatable
+    /// Filter output based on conditions provided (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Only the N newest, running or not
+    /// Show the N last created containers (includes all states)
     #[arg(
         short = 'n',
         long,
@@ -73,16 +73,16 @@ pub struct LsFlags {
         allow_negative_numbers = true
     )]
     last: i64,
-    /// Only the newest, running or not
+    /// Show the latest created container (includes all states)
     #[arg(short, long)]
     latest: bool,
-    /// Show ids and commands in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Show how much each has written
+    /// Display total file sizes
     #[arg(short, long)]
     size: bool,
-    /// Those of all nodes
+    /// List containers on all nodes
     #[arg(long, conflicts_with = "node")]
     nodes: bool,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists the containers of one node or of all.
+    /// Lists the containers on one node or on all nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let path = self.path(&self.filters(client).await?);
         let responses = if self.nodes {
@@ -112,7 +112,7 @@ impl LsFlags {
             })
             .collect();
         if let Some(max) = self.limit().filter(|_| self.nodes) {
-            // Each node has told its newest ones.
+            // Each node applied the limit separately, so apply it again to the merged list.
             entries.sort_by_key(|(container, _)| Reverse(container["Created"].as_u64()));
             entries.truncate(max);
         }
@@ -129,14 +129,14 @@ impl LsFlags {
         Listing { columns, rows, key: "ID" }.print(&self.list)
     }
 
-    /// How many are wanted, if not all.
+    /// Returns the maximum number of containers to list, if limited.
     fn limit(&self) -> Option<usize> {
         let last = if self.latest { 1 } else { self.last };
         usize::try_from(last).ok().filter(|max| *max > 0)
     }
 
-    /// The filters as Docker's API takes them. Containers that others are compared with may be those of other nodes, and are
-    /// called as in all commands, such as `web.3`: the API is told when they were made.
+    /// Returns the filters in Docker API format. `before` and `since` may refer to tasks (`web.3`) or containers on
+    /// other nodes, so they are replaced by creation times.
     async fn filters(&self, client: &Client) -> Result<Value> {
         let mut filters = FilterSet::from(self.filter.as_slice()).json();
         for key in ["before", "since"] {
@@ -165,7 +165,7 @@ impl LsFlags {
     }
 }
 
-/// The fields of a container as the API lists it. `in_full` is for ids and commands.
+/// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of IDs and commands.
 pub fn container_row(container: &Value, host: &str, no_trunc: bool) -> Value {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
     let truncate = |text: &str, max: usize| -> String {
@@ -203,7 +203,7 @@ pub fn container_row(container: &Value, host: &str, no_trunc: bool) -> Value {
     })
 }
 
-/// Without the digest that services give to their containers' images.
+/// Strips the digest that services add to image references.
 fn without_digest(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _)| name)
 }
@@ -213,7 +213,7 @@ fn keys(object: &Value) -> String {
     keys.collect::<Vec<_>>().join(",")
 }
 
-/// The names of volumes, and the paths of folders.
+/// Formats mounts as a list of volume names and bind source paths.
 fn mounts(mounts: &Value) -> String {
     let name =
         |mount: &Value| mount["Name"].as_str().or(mount["Source"].as_str()).map(str::to_owned);
@@ -221,7 +221,7 @@ fn mounts(mounts: &Value) -> String {
     names.join(",")
 }
 
-/// `0.0.0.0:8080->80/tcp, 443/tcp`
+/// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
 fn ports(ports: &Value) -> String {
     let format_port = |port: &Value| {
         let (target, kind) = (&port["PrivatePort"], port["Type"].as_str().unwrap_or("tcp"));

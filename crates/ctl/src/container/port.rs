@@ -1,4 +1,4 @@
-//! `swarmctl port`: the ports of the node that lead to a container.
+//! `swarmctl port`: lists the port mappings of a container.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -7,21 +7,21 @@ use super::resolve::NodeFlag;
 use crate::client::Client;
 use crate::output;
 
-/// Flags of `port`.
+/// Options for `port`.
 #[derive(Args, Debug)]
 pub struct PortFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     container: String,
-    /// Only those that lead to this port of it
+    /// Only show mappings for this container port
     #[arg(value_name = "PORT[/PROTOCOL]")]
     port: Option<String>,
 }
 
 impl PortFlags {
-    /// Lists them.
+    /// Lists the port mappings.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         let ports = container.inspect["NetworkSettings"]["Ports"].as_object().cloned();

@@ -1,4 +1,4 @@
-//! `swarmctl port-forward`: ports of this machine that lead to those of a container, on whatever node it is, published or not.
+//! `swarmctl port-forward`: forwards local ports to a container on any node, whether or not the ports are published.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,29 +22,29 @@ use super::resolve::{NodeFlag, ResolvedContainer};
 use crate::client::{Client, call};
 use crate::{output, service};
 
-/// Connections to a port that are carried at a time: more than a browser or a pool of clients opens. Further ones wait until
-/// others have ended.
+/// Maximum number of concurrent connections per port, more than a browser or connection pool typically opens. Additional
+/// connections wait in the backlog.
 const MAX_CONNECTIONS: usize = 256;
-/// After an error of accept (out of descriptors) the next try waits.
+/// Delay after a failed `accept`, such as when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Flags of `port-forward`.
+/// Options for `port-forward`.
 #[derive(Args, Debug)]
 pub struct PortForwardFlags {
-    /// Address of this machine to listen on; with another one than this, other machines get in too
+    /// Local address to listen on (a non-loopback address allows connections from other hosts)
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     address: IpAddr,
     #[command(flatten)]
     node: NodeFlag,
-    /// Service, task (web.1) or container
+    /// Service, task (e.g., web.1) or container
     #[arg(value_name = "SERVICE|CONTAINER")]
     target: String,
-    /// Port of this machine and port of the container; without the first, it is the same, and 0 is any that is free
+    /// Ports to forward (LOCAL defaults to REMOTE; 0 selects a free port)
     #[arg(value_name = "[LOCAL:]REMOTE", required = true, value_parser = PortMapping::parse)]
     ports: Vec<PortMapping>,
 }
 
-/// A port of this machine, and where it leads.
+/// Mapping from a local port to a container port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PortMapping {
     local: u16,
@@ -56,13 +56,13 @@ impl PortMapping {
         let (local, remote) = text.split_once(':').unwrap_or((text, text));
         match (local.parse::<u16>(), remote.parse::<u16>()) {
             (Ok(local), Ok(remote @ 1..)) => Ok(Self { local, remote }),
-            _ => Err("want a port such as 80, or two such as 8080:80".into()),
+            _ => Err("expected a port such as 80 or a mapping such as 8080:80".into()),
         }
     }
 }
 
 impl PortForwardFlags {
-    /// Carries connections until the user ends it.
+    /// Forwards connections until interrupted.
     pub async fn run(self, client: &Client) -> Result<()> {
         let target = Target { client: client.clone(), node: self.node, name: self.target };
         let container = Mutex::new(Arc::new(target.find().await?));
@@ -71,9 +71,9 @@ impl PortForwardFlags {
         for ports in &self.ports {
             let bind_addr = SocketAddr::new(self.address, ports.local);
             let listener = TcpListener::bind(bind_addr).await;
-            let listener = listener.with_context(|| format!("cannot listen on {bind_addr}"))?;
+            let listener = listener.with_context(|| format!("failed to listen on {bind_addr}"))?;
             let (address, name) = (listener.local_addr()?, &forwarder.target.name);
-            output::line(format_args!("{address} leads to port {} of {name}", ports.remote))?;
+            output::line(format_args!("Forwarding {address} to port {} of {name}", ports.remote))?;
             listeners.push((listener, ports.remote));
         }
         join_all(listeners.iter().map(|(listener, port)| forwarder.serve(listener, *port))).await;
@@ -81,7 +81,7 @@ impl PortForwardFlags {
     }
 }
 
-/// What the user has named.
+/// Service, task or container specified by the user.
 struct Target {
     client: Client,
     node: NodeFlag,
@@ -89,7 +89,7 @@ struct Target {
 }
 
 impl Target {
-    /// A container that runs: the one that is named, or that of a task of the service.
+    /// Returns the named container if it is running, or else a running task container of the named service.
     async fn find(&self) -> Result<ResolvedContainer> {
         let error = match self.node.find(&self.client, &self.name).await {
             Ok(container) if container.is_running() => return Ok(container),
@@ -105,7 +105,7 @@ impl Target {
         }
     }
 
-    /// That of the service's first task that runs.
+    /// Returns the container of the service's first running task.
     async fn find_task(&self, service: Service) -> Result<ResolvedContainer> {
         let request =
             ListTasksRequest { service_ids: vec![service.id], ..ListTasksRequest::default() };
@@ -114,21 +114,21 @@ impl Target {
         match tasks.iter().filter(is_running).min_by_key(|task| (task.slot, task.node_id.clone())) {
             Some(task) => self.node.find(&self.client, &task.id).await,
             None => bail!(
-                "no task of service {name} runs: see 'swarmctl service ps {name}'",
+                "service {name} has no running tasks: see 'swarmctl service ps {name}'",
                 name = self.name
             ),
         }
     }
 }
 
-/// Leads to the container that was found last.
+/// Forwards connections to the most recently resolved container.
 struct Forwarder {
     target: Target,
     container: Mutex<Arc<ResolvedContainer>>,
 }
 
 impl Forwarder {
-    /// Carries the connections that come in for a port of the container.
+    /// Accepts connections and forwards them to `port` of the container.
     async fn serve(&self, listener: &TcpListener, port: u16) {
         let mut connections = FuturesUnordered::new();
         loop {
@@ -136,7 +136,8 @@ impl Forwarder {
                 accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                     Ok((stream, _)) => connections.push(self.forward(stream, port)),
                     Err(error) => {
-                        output::diagnostic(format_args!("warning: could not take a connection: {error}"));
+                        output::diagnostic(format_args!(
+                            "warning: failed to accept connection: {error}"));
                         sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },
@@ -147,17 +148,17 @@ impl Forwarder {
         }
     }
 
-    /// Passes everything on until both sides have ended, or one has gone.
+    /// Copies data in both directions until both sides close or one side fails.
     async fn forward(&self, mut stream: TcpStream, port: u16) -> Result<()> {
         let mut upstream = self.connect(port).await?;
-        // Small messages are not to wait for more.
+        // Disable Nagle's algorithm so that small writes are not delayed.
         let _ = stream.set_nodelay(true);
-        // A side that goes early is no error here: it knows why.
+        // An early disconnect by either peer is not a forwarding error.
         let _ = copy_bidirectional(&mut stream, &mut upstream).await;
         Ok(())
     }
 
-    /// Connects to the program. If its container has been replaced, it is another one from now on.
+    /// Connects to the container port, switching to the new container if the task has been replaced.
     async fn connect(&self, port: u16) -> Result<TokioIo<Upgraded>> {
         let current = self.container.lock().await.clone();
         let error = match connect(&current, port).await {

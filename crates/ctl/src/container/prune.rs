@@ -12,15 +12,15 @@ use crate::filter::{self, Filter, FilterSet};
 use crate::input;
 use crate::output;
 
-const PRUNE_WARNING: &str = "This removes all containers of the node that do not run";
+const PRUNE_WARNING: &str = "This will remove all stopped containers on the node";
 
-/// Flags of `container prune`.
+/// Options for `container prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Only containers with this, as until=24h; repeatable
+    /// Provide filter values (e.g., until=24h, repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not ask first
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub struct PruneFlags {
 }
 
 impl PruneFlags {
-    /// Removes all containers of the node that do not run.
+    /// Removes all stopped containers on the node.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.force && !input::confirm(PRUNE_WARNING).await? {
             return Ok(());

@@ -7,21 +7,21 @@ use serde_json::Value;
 use super::resolve::NodeFlag;
 use crate::client::Client;
 
-/// Flags of `rename`.
+/// Options for `rename`.
 #[derive(Args, Debug)]
 pub struct RenameFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Container
+    /// Container name or ID
     #[arg(value_name = "CONTAINER")]
     container: String,
-    /// Its new name
+    /// New container name
     #[arg(value_name = "NEW_NAME")]
     name: String,
 }
 
 impl RenameFlags {
-    /// Gives the container another name.
+    /// Renames the container.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         let path = container.path("rename", &[("name", &self.name)]);

@@ -1,4 +1,4 @@
-//! Finds a container: on this node, among the cluster's tasks, and on the other nodes.
+//! Resolves a container reference by searching the local node, the cluster's tasks and then the other nodes.
 
 use std::time::Duration;
 
@@ -15,52 +15,52 @@ use tonic::Code;
 use crate::client::{Client, call};
 use crate::engine::{ApiError, Engine, has_status, path};
 
-/// Nodes that are asked at the same time.
+/// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
-/// A node that has not answered by then is taken to have no such container, and named if no other has it.
+/// Timeout for querying a node. Unresponsive nodes are skipped, and listed in the error if the container is not found.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where the containers are that a command is about.
+/// `--node` option of the container commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
-    /// Node of the container, by its name or id; without it, the container is looked for on this node first, then on all
+    /// Name or ID of the node (default: this node; existing containers are also searched for on all other nodes)
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
 }
 
-/// A container that was found.
+/// Container together with the engine of its node.
 pub struct ResolvedContainer {
     pub engine: Engine,
     pub id: String,
-    /// As `inspect` shows it.
+    /// Container inspect response.
     pub inspect: Value,
 }
 
 impl ResolvedContainer {
-    /// The path of a call on the container.
+    /// Returns the API path for `action` on this container.
     pub fn path(&self, action: &str, parameters: &[(&str, &str)]) -> String {
         path(&["containers", &self.id, action], parameters)
     }
 
-    /// Its name, without the slash that Docker writes before it.
+    /// Returns the name without Docker's leading slash.
     pub fn name(&self) -> &str {
         self.inspect["Name"].as_str().unwrap_or_default().trim_start_matches('/')
     }
 
-    /// Whether it has a terminal.
+    /// Returns whether the container has a TTY.
     pub fn has_terminal(&self) -> bool {
         self.inspect["Config"]["Tty"] == true
     }
 
-    /// The id of its task, if `reference` does not mean the whole service.
+    /// Returns the container's task ID, unless `reference` names the entire service.
     pub fn task_id(&self, reference: &str) -> Option<String> {
-        // Its name is that of the service, of the slot or node, and of the task.
+        // Task containers are named `SERVICE.SLOT_OR_NODE.TASK_ID`.
         let service = self.name().rsplitn(3, '.').last();
         let task = self.inspect["Config"]["Labels"][TASK_LABEL].as_str();
         task.filter(|_| service != Some(reference)).map(str::to_owned)
     }
 
-    /// Whether it belongs to a task of a service.
+    /// Returns whether the container belongs to a service task.
     pub fn is_task(&self) -> bool {
         !self.inspect["Config"]["Labels"][TASK_LABEL].is_null()
     }
@@ -71,12 +71,12 @@ impl ResolvedContainer {
 }
 
 impl NodeFlag {
-    /// The engine that was named, or this node's.
+    /// Returns the engine of the specified node, or of the local node by default.
     pub fn engine(&self, client: &Client) -> Engine {
         Engine::new(client, self.node.as_deref())
     }
 
-    /// The container that `reference` means: its name or id, a task (web.1), or a service with one task.
+    /// Resolves a container name or ID, a task name (`web.1`) or a single-task service.
     pub async fn find(&self, client: &Client, reference: &str) -> Result<ResolvedContainer> {
         let engine = self.engine(client);
         match inspect_container(engine, reference).await {
@@ -94,7 +94,7 @@ async fn inspect_container(engine: Engine, reference: &str) -> Result<ResolvedCo
     Ok(ResolvedContainer { engine, id, inspect })
 }
 
-/// Looks for a container that is not on this node, as `absence` says.
+/// Searches the cluster for a container. `not_found` is the error from the local lookup.
 async fn search(
     client: &Client,
     reference: &str,
@@ -113,7 +113,7 @@ async fn search(
     let daemon: &swarm_client::Client = client;
     if status.code() != Code::NotFound {
         return match daemon.classify_error(status.clone()).await {
-            // Such a node knows of no others.
+            // A node outside a cluster has no other nodes to search.
             CallError::NotManager(info) if info.state() == LocalState::Inactive => {
                 Err(ApiError::not_found(not_found.to_string()).into())
             }
@@ -131,7 +131,7 @@ async fn search(
     search_all_nodes(client, reference).await
 }
 
-/// The running container of this node whose task has this name (web.1) or id.
+/// Returns the ID of the running local container for a task name (`web.1`) or task ID.
 async fn find_local_task(client: &Client, reference: &str) -> Result<Option<String>> {
     let path = path(&["containers", "json"], &[("filters", r#"{"is-task":["true"]}"#)]);
     let containers = Engine::new(client, None).get(path).await?;
@@ -144,12 +144,14 @@ async fn find_local_task(client: &Client, reference: &str) -> Result<Option<Stri
     let mut matches = containers.as_array().into_iter().flatten().filter(is_match);
     match (matches.next(), matches.next()) {
         (Some(container), None) => Ok(container["Id"].as_str().map(str::to_owned)),
-        (Some(_), Some(_)) => bail!("several tasks of {reference} run on this node: name one"),
+        (Some(_), Some(_)) => {
+            bail!("multiple tasks of {reference} are running on this node: specify a task")
+        }
         (None, _) => Ok(None),
     }
 }
 
-/// Asks all nodes for a container that belongs to no task.
+/// Queries all nodes for a standalone container.
 async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedContainer> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let lookups = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {
@@ -174,14 +176,14 @@ async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedCo
             if unreachable.is_empty() {
                 return Err(ApiError::not_found(message).into());
             }
-            // It may be there, so that nobody may take it for gone.
-            bail!("{message} (these nodes do not answer: {})", unreachable.join(", "))
+            // Do not report "not found": the container may exist on an unreachable node.
+            bail!("{message} (unreachable nodes: {})", unreachable.join(", "))
         }
         _ => {
             let mut hosts: Vec<&str> = matches.iter().map(|(host, _)| *host).collect();
             hosts.sort_unstable();
             bail!(
-                "several nodes have a container {reference}, choose one with --node: {}",
+                "container {reference} exists on multiple nodes; select one with --node: {}",
                 hosts.join(", ")
             )
         }

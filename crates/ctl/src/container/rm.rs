@@ -10,18 +10,18 @@ use crate::engine::{has_status, path};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `rm`.
+/// Options for `rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Kill it if it runs; no error for one that does not exist
+    /// Force the removal of a running container, and ignore missing containers
     #[arg(short, long)]
     force: bool,
-    /// Remove its volumes that have no name, too
+    /// Remove anonymous volumes associated with the container
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Containers
+    /// Containers to remove
     #[arg(value_name = "CONTAINER", required = true)]
     containers: Vec<String>,
 }

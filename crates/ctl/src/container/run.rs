@@ -1,4 +1,4 @@
-//! `swarmctl run`: makes a container, starts it and stays with it.
+//! `swarmctl run`: creates and starts a container and attaches to it.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -18,21 +18,21 @@ use crate::engine::{ApiError, path};
 use crate::error::{EXIT_RUN_FAILED, SilentExit};
 use crate::output;
 
-/// Flags of `run`.
+/// Options for `run`.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct RunFlags {
-    /// Show the container's id, and leave it to itself
+    /// Run the container in the background and print its ID
     #[arg(short, long)]
     detach: bool,
-    /// Keys that leave the container running, such as ctrl-p,ctrl-q
+    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS", default_value = "")]
     detach_keys: String,
-    /// Pass the signals that this command gets on to the container
+    /// Proxy received signals to the process
     #[arg(long, default_value = "true", value_name = "true|false",
           action = clap::ArgAction::Set)]
     sig_proxy: bool,
-    /// File for the container's id, which must not exist yet
+    /// Write the container ID to a new file
     #[arg(long, value_name = "FILE")]
     cidfile: Option<PathBuf>,
     #[command(flatten)]
@@ -40,12 +40,12 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
-    /// Ends with the container, and with its exit code.
+    /// Runs the container and, unless detached, propagates its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut signals = None;
         let create = async {
             if !self.detach {
-                // What cannot be attached to is not made.
+                // Validate the stream options before creating the container.
                 self.create.streams(&self.detach_keys)?.validate()?;
                 signals = self.sig_proxy.then(Signals::install).transpose()?;
             }
@@ -79,20 +79,20 @@ fn create_cidfile(path: &std::path::Path) -> Result<std::fs::File> {
     result.with_context(|| format!("--cidfile {}", path.display()))
 }
 
-/// Starts it. One that cannot be started is removed again: the next try would find its name taken.
+/// Starts the container. Removes it on failure, so that a retry can reuse the name.
 async fn start(container: &ResolvedContainer) -> Result<()> {
     let Err(error) = container.engine.post(container.path("start", &[]), &Value::Null).await else {
         return Ok(());
     };
     if error.downcast_ref::<ApiError>().is_some() {
         let delete_path = path(&["containers", &container.id], &[("v", "1")]);
-        // With --rm, it is gone already.
+        // With `--rm`, the container has already been removed.
         let _ = container.engine.request(Method::DELETE, delete_path).await;
     }
     Err(start_failure(error))
 }
 
-/// Says why no container runs. A program that cannot be run ends this command as a shell would end.
+/// Reports a failure to run the container and converts it to a shell-style exit code.
 fn start_failure(error: anyhow::Error) -> anyhow::Error {
     if error.downcast_ref::<SilentExit>().is_some() {
         return error;

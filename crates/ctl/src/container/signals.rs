@@ -1,4 +1,4 @@
-//! Signals that the user sends to this program are meant for the container that it shows.
+//! Forwards signals received by `swarmctl` to the attached container.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use crate::error::interrupted;
 
 type SignalKindFn = fn() -> SignalKind;
 
-/// Those that a program without a terminal gets from people and from other programs.
+/// Signals forwarded to a container without a TTY.
 const FORWARDED_SIGNALS: &[(&str, SignalKindFn)] = &[
     ("HUP", SignalKind::hangup),
     ("INT", SignalKind::interrupt),
@@ -23,22 +23,22 @@ const FORWARDED_SIGNALS: &[(&str, SignalKindFn)] = &[
     ("USR1", SignalKind::user_defined1),
     ("USR2", SignalKind::user_defined2),
 ];
-/// Those that ask for an end.
+/// Signals that request termination.
 const TERMINATION_SIGNALS: [&str; 2] = ["INT", "TERM"];
-/// Whoever has asked for an end so often does not want to wait for the container.
+/// Number of termination signals after which `swarmctl` stops waiting for the container.
 const MAX_INTERRUPTS: usize = 3;
 
-/// Signals that this program has had since it began to catch them.
+/// Installed signal handlers, which buffer signals until they are forwarded.
 pub struct Signals(Vec<(&'static str, Signal)>);
 
 impl Signals {
-    /// Catches them from now on: none ends this program before the container has it.
+    /// Installs the handlers, so that a signal cannot terminate `swarmctl` before it is forwarded.
     pub fn install() -> Result<Self> {
         let handlers = FORWARDED_SIGNALS.iter().map(|(name, kind)| Ok((*name, signal(kind())?)));
         handlers.collect::<Result<_>>().map(Self)
     }
 
-    /// Passes them on to a container until the result is dropped.
+    /// Forwards signals to a container until the returned proxy is dropped.
     pub fn forward_to(self, engine: &Engine, container: &str) -> SignalProxy {
         let (mut tasks, abort) = (JoinSet::new(), CancellationToken::new());
         let interrupts = Arc::new(AtomicUsize::new(0));
@@ -52,7 +52,7 @@ impl Signals {
                     {
                         abort.cancel();
                     }
-                    // A container that has ended needs no signal.
+                    // Ignore errors: the container may have exited already.
                     let _ = engine.post(path.clone(), &Value::Null).await;
                 }
             });
@@ -61,23 +61,21 @@ impl Signals {
     }
 }
 
-/// Signals are passed on while there is this.
+/// Guard that forwards signals until dropped.
 pub struct SignalProxy {
     _tasks: JoinSet<()>,
     abort: CancellationToken,
 }
 
 impl SignalProxy {
-    /// Waits until the user wants to leave a container that does not end.
+    /// Waits until the user has sent [`MAX_INTERRUPTS`] termination signals, and returns the error to report.
     pub async fn aborted(&self) -> Error {
         self.abort.cancelled().await;
-        anyhow!(
-            "the container goes on after {MAX_INTERRUPTS} signals to end: this command leaves it"
-        )
+        anyhow!("container is still running after {MAX_INTERRUPTS} termination signals; detaching")
     }
 }
 
-/// Does something that a signal may break off, while signals are caught.
+/// Runs `future`, failing early on SIGINT or SIGTERM. For use while signal handlers are installed.
 pub async fn interruptible<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {

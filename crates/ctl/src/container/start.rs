@@ -11,38 +11,38 @@ use super::signals::Signals;
 use super::wait::ExitWaiter;
 use crate::client::Client;
 
-/// Flags of `start`.
+/// Options for `start`.
 #[derive(Args, Debug)]
 pub struct StartFlags {
-    /// Show what the container writes, and end with it
+    /// Attach STDOUT/STDERR and wait for the container to exit
     #[arg(short, long)]
     attach: bool,
-    /// Pass standard input on
+    /// Attach the container's STDIN
     #[arg(short, long)]
     interactive: bool,
-    /// Keys that leave the container running, such as ctrl-p,ctrl-q
+    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS", default_value = "")]
     detach_keys: String,
     #[command(flatten)]
     node: NodeFlag,
-    /// Containers
+    /// Containers to start
     #[arg(value_name = "CONTAINER", required = true)]
     containers: Vec<String>,
 }
 
 impl StartFlags {
-    /// Starts the containers, or stays with the only one until its end.
+    /// Starts the containers, or starts a single container and attaches to it until it exits.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.attach && !self.interactive {
             let targets = ContainersFlags { node: self.node, containers: self.containers };
             return targets.run(client, "start", &[]).await;
         }
         let [name] = &self.containers[..] else {
-            bail!("you cannot attach to several containers at once");
+            bail!("cannot start and attach to multiple containers");
         };
         let container = self.node.find(client, name).await?;
         if container.is_running() {
-            bail!("container {} runs already: use 'swarmctl attach'", container.name());
+            bail!("container {} is already running: use 'swarmctl attach'", container.name());
         }
         let session = AttachSession {
             detach_keys: self.detach_keys,

@@ -1,4 +1,4 @@
-//! `swarmctl stats`: what containers use, as it changes.
+//! `swarmctl stats`: displays live resource usage of containers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,44 +26,44 @@ const COLUMNS: &[Column] = &[
     ("BLOCK I/O", "BlockIO"),
     ("PIDS", "PIDs"),
 ];
-/// Characters of ids that a table shows.
+/// Length of truncated IDs in characters.
 const SHORT_ID_LEN: usize = 12;
-/// Containers that are measured at the same time.
+/// Maximum number of containers sampled concurrently.
 const MAX_CONCURRENCY: usize = 32;
-/// Between two samples. Shares of CPU time are of this time.
+/// Interval between samples, over which CPU usage is calculated.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Moves to the upper left corner of a terminal, and clears what was there.
+/// Escape sequence that moves the cursor to the top left and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
-/// What containers have used up to a moment, by their ids.
+/// Stats responses by container ID.
 type Samples = BTreeMap<String, Value>;
 
-/// Flags of `stats`.
+/// Options for `stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
-    /// Also those that do not run
+    /// Show all containers (default shows just running)
     #[arg(short, long)]
     all: bool,
-    /// Show it once
+    /// Disable streaming stats and only print the first result
     #[arg(long)]
     no_stream: bool,
-    /// Show ids in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
     #[command(flatten)]
     node: NodeFlag,
     #[command(flatten)]
     list: ListFlags,
-    /// Containers, or tasks (web.1); all of the node if none is named
+    /// Containers or tasks (e.g., web.1) (default: all containers on the node)
     #[arg(value_name = "CONTAINER")]
     containers: Vec<String>,
 }
 
 impl StatsFlags {
-    /// Shows what they use, once or until the user ends it.
+    /// Prints resource usage once, or repeatedly until interrupted.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.no_stream && self.list.table.output.is_some() {
-            bail!("--output shows one document: use it with --no-stream");
+            bail!("--output requires --no-stream");
         }
         let prefix = if !self.no_stream && output::is_terminal() { CLEAR_SCREEN } else { "" };
         let mut previous = self.sample(client).await?;
@@ -102,7 +102,7 @@ impl StatsFlags {
         }
         let requests = targets.into_iter().map(|(engine, id)| async move {
             let query = [("stream", "0"), ("one-shot", "1")];
-            // One that is removed meanwhile is left out.
+            // Skip containers that have been removed since they were listed.
             let sample = engine.get(path(&["containers", &id, "stats"], &query)).await.ok()?;
             Some((id, sample))
         });
@@ -150,7 +150,7 @@ fn percent(part: u64, total: u64) -> f64 {
     if total == 0 { 0.0 } else { part as f64 * 100.0 / total as f64 }
 }
 
-/// The share of one CPU's time between two samples, in percent: two busy CPUs are 200.
+/// Returns the CPU usage between two samples in percent of one CPU, so two busy CPUs yield 200.
 fn cpu_percent(current: &Value, previous: &Value) -> f64 {
     let delta = |key: fn(&Value) -> &Value| {
         number(key(&current["cpu_stats"])).saturating_sub(number(key(&previous["cpu_stats"])))

@@ -1,4 +1,4 @@
-//! The user's side of a container's streams: what is typed goes there, what it writes is shown here.
+//! Client side of attach and exec streams: forwards stdin to the container and prints its output.
 
 mod raw_mode;
 
@@ -20,45 +20,45 @@ use self::raw_mode::RawMode;
 use crate::engine::{Engine, path};
 use crate::error::terminated as terminated_by_signal;
 
-/// Bytes that are passed on at once.
+/// Size of the copy buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// The head of a frame: the stream in its first byte, the length in its last four. See `/containers/{id}/attach`.
+/// Length of a multiplexed frame header: the stream ID is the first byte and the payload length is the last four. See
+/// `/containers/{id}/attach`.
 const HEADER_LEN: usize = 8;
 const STDERR: u8 = 2;
 
-/// How a user and a container are connected.
+/// Options for attaching to the streams of a container or exec instance.
 #[derive(Debug, Clone)]
 pub struct StreamOptions {
-    /// Whether standard input is passed on.
+    /// Whether stdin is forwarded.
     pub attach_stdin: bool,
-    /// Whether the container's side is a terminal.
+    /// Whether the remote process has a TTY.
     pub tty: bool,
-    /// The keys that leave the container.
+    /// Key sequence that detaches from the container.
     pub keys: DetachKeys,
-    /// Whether signals to this program are passed on. Otherwise SIGTERM ends it.
+    /// Whether signals are forwarded. If not, SIGTERM terminates `swarmctl`.
     pub proxy_signals: bool,
 }
 
-/// Why a connection has ended.
+/// Reason that an attached connection closed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum StreamEnd {
-    /// The other side has.
+    /// The remote side closed the stream.
     Closed,
-    /// The user has left it.
+    /// The user entered the detach key sequence.
     Detached,
 }
 
 impl StreamOptions {
-    /// Refuses a terminal without a keyboard for it.
+    /// Fails if an interactive TTY is requested but stdin is not a terminal.
     pub fn validate(&self) -> Result<()> {
         if self.tty && self.attach_stdin && !std::io::stdin().is_terminal() {
-            bail!("the input is no terminal: leave -t out, or -i");
+            bail!("the input device is not a TTY: omit -t or -i");
         }
         Ok(())
     }
 
-    /// Passes everything on until the other side has ended, or the user has left it. `terminal` has the size of the user's while
-    /// that lasts.
+    /// Relays the streams until the remote side closes or the user detaches. Keeps `terminal` sized to the local terminal.
     pub async fn run(
         self,
         connection: TokioIo<Upgraded>,
@@ -85,13 +85,13 @@ impl StreamOptions {
         if !detached.is_cancelled() {
             return Ok(StreamEnd::Closed);
         }
-        // What comes next does not belong to the line that was left.
+        // Start a new line, so that the next prompt does not follow the container's output.
         stderr().write_all(b"\r\n").await?;
         Ok(StreamEnd::Detached)
     }
 }
 
-/// Copies so many bytes, or all that there are. Returns how many.
+/// Copies up to `count` bytes, stopping at EOF. Returns the number of bytes copied.
 async fn copy(
     reader: &mut (impl AsyncRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
@@ -111,12 +111,12 @@ async fn copy(
     Ok(count - remaining)
 }
 
-/// Shows what a terminal shows, until its end.
+/// Copies raw TTY output to stdout until EOF.
 pub async fn copy_raw(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
     copy(reader, &mut stdout(), u64::MAX).await.map(drop)
 }
 
-/// Shows frames, each on the stream that it belongs to, until there are no more.
+/// Demultiplexes frames to stdout and stderr until EOF.
 pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
     let (mut out, mut err) = (stdout(), stderr());
     let mut header = [0; HEADER_LEN];
@@ -135,7 +135,7 @@ pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io:
     Ok(())
 }
 
-/// Sends what is typed, until its end. The other side looks for the keys too, and lets the user go.
+/// Forwards stdin until EOF. The daemon also scans for the detach keys and closes the connection.
 async fn send_input(
     mut writer: WriteHalf<TokioIo<Upgraded>>,
     attach_stdin: bool,
@@ -152,11 +152,11 @@ async fn send_input(
             return;
         }
     }
-    // The end of the input. The output goes on.
+    // Half-close the connection, so that output continues after stdin EOF.
     let _ = writer.shutdown().await;
 }
 
-/// The terminal of a container or a command, whose size follows that of the user's.
+/// TTY of a container or exec instance, resized to match the local terminal.
 pub struct RemoteTty {
     engine: Engine,
     /// `containers` or `exec`.
@@ -178,7 +178,7 @@ impl RemoteTty {
         loop {
             let [height, width] = size().map(|side| side.to_string());
             let size = [("h", height.as_str()), ("w", width.as_str())];
-            // One that has ended needs no size.
+            // Ignore errors: the process may have exited already.
             let path = path(&[self.kind, &self.id, "resize"], &size);
             let _ = self.engine.post(path, &Value::Null).await;
             if changed.recv().await.is_none() {
@@ -188,7 +188,7 @@ impl RemoteTty {
     }
 }
 
-/// Rows and columns of the user's terminal. 0 by 0 if there is none.
+/// Returns the rows and columns of the local terminal, or zeros if there is no terminal.
 pub fn size() -> [u16; 2] {
     terminal_size::terminal_size().map_or([0, 0], |(width, height)| [height.0, width.0])
 }

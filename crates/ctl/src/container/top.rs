@@ -1,4 +1,4 @@
-//! `swarmctl top CONTAINER`: the processes of a container. Without one, it is the whole cluster that is shown.
+//! `swarmctl top`: lists a container's processes, or opens the cluster dashboard if no container is specified.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -10,25 +10,25 @@ use crate::client::Client;
 use crate::table::align;
 use crate::{output, top};
 
-/// Flags of `top`.
+/// Options for `top`.
 #[derive(Args, Debug)]
 pub struct TopFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Container, task (web.1) or service with one task; without it, the cluster is shown, live
+    /// Container, task (e.g., web.1) or single-task service (default: show the cluster dashboard)
     #[arg(value_name = "CONTAINER")]
     container: Option<String>,
-    /// Options of ps(1), such as aux
+    /// Options for ps(1) (e.g., aux)
     #[arg(value_name = "OPTION", trailing_var_arg = true, allow_hyphen_values = true)]
     options: Vec<String>,
 }
 
 impl TopFlags {
-    /// Lists the processes, or shows the cluster.
+    /// Lists the processes or runs the dashboard.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Some(container) = &self.container else {
             if let Some(node) = &self.node.node {
-                bail!("--node needs a container: 'swarmctl top --node {node} CONTAINER'");
+                bail!("--node requires a container: 'swarmctl top --node {node} CONTAINER'");
             }
             return top::run(client).await;
         };

@@ -1,4 +1,4 @@
-//! `swarmctl container update`: changes what containers may use while they run.
+//! `swarmctl container update`: updates the resource limits and restart policy of containers.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -11,23 +11,23 @@ use crate::client::Client;
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `container update`.
+/// Options for `container update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
-    /// When to start it again: no, on-failure[:N], always, unless-stopped
+    /// Restart policy to apply when a container exits ("no", "on-failure[:N]", "always", "unless-stopped")
     #[arg(long, value_name = "POLICY")]
     restart: Option<String>,
     #[command(flatten)]
     limits: LimitFlags,
     #[command(flatten)]
     node: NodeFlag,
-    /// Containers
+    /// Containers to update
     #[arg(value_name = "CONTAINER", required = true)]
     containers: Vec<String>,
 }
 
 impl UpdateFlags {
-    /// Changes the containers, and prints those that were changed.
+    /// Updates the containers and prints the name of each updated container.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut changes = json!({});
         self.limits.apply(&mut changes)?;

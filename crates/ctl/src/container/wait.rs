@@ -1,4 +1,4 @@
-//! `swarmctl wait`, and the exit codes that other commands wait for.
+//! `swarmctl wait`, and the wait request that other commands use to obtain exit codes.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -11,18 +11,18 @@ use crate::engine::{Engine, path, read_json};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `wait`.
+/// Options for `wait`.
 #[derive(Args, Debug)]
 pub struct WaitFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Containers
+    /// Containers to wait for
     #[arg(value_name = "CONTAINER", required = true)]
     containers: Vec<String>,
 }
 
 impl WaitFlags {
-    /// Prints the exit code of each container once it has ended.
+    /// Waits for each container to exit and prints its exit code.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for name in &self.containers {
@@ -42,23 +42,23 @@ impl WaitFlags {
     }
 }
 
-/// The engine has begun to wait for the end of a container.
+/// Wait request that the engine has accepted.
 pub struct ExitWaiter(Response<Incoming>);
 
 impl ExitWaiter {
-    /// `condition` is `not-running`, `next-exit` or `removed`.
+    /// Sends the wait request. `condition` is `not-running`, `next-exit` or `removed`.
     pub async fn start(engine: &Engine, id: &str, condition: &str) -> Result<Self> {
         let path = path(&["containers", id, "wait"], &[("condition", condition)]);
         engine.request(Method::POST, path).await.map(Self)
     }
 
-    /// That with which the container has ended.
+    /// Waits for the condition and returns the container's exit code.
     pub async fn exit_code(self) -> Result<i64> {
         let response = read_json(self.0).await?;
         if let Some(message) = response["Error"]["Message"].as_str().filter(|text| !text.is_empty())
         {
             bail!("{message}");
         }
-        response["StatusCode"].as_i64().context("the engine told no exit code")
+        response["StatusCode"].as_i64().context("engine response contains no exit code")
     }
 }

@@ -8,23 +8,23 @@ use super::store::ContextStore;
 use crate::endpoint::Endpoint;
 use crate::{input, output};
 
-/// Flags of `context create`.
+/// Options for `context create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// What it is, for people
+    /// Description of the context
     #[arg(long, value_name = "TEXT", default_value = "")]
     description: String,
-    /// How to reach the cluster, as host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE or host=ssh://[USER@]HOST; several
-    /// hosts are tried until one answers
-    #[arg(long, value_name = "KEY=VALUE,…")]
+    /// Cluster endpoint (format: host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE or host=ssh://[USER@]HOST; repeat
+    /// host= for failover)
+    #[arg(long, value_name = "KEY=VALUE,...")]
     docker: String,
-    /// Name
+    /// Context name
     #[arg(value_name = "CONTEXT")]
     name: String,
 }
 
 impl CreateFlags {
-    /// Makes the context and shows its name.
+    /// Creates the context and prints its name.
     pub fn run(self) -> Result<()> {
         let (hosts, files) = parse_endpoint(&self.docker)?;
         let Self { name, description, .. } = self;
@@ -38,7 +38,7 @@ impl CreateFlags {
 fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
     let (mut hosts, mut files) = (Vec::new(), [const { None }; 3]);
     let file = |path: &str| {
-        input::read_text(path).map(Some).with_context(|| format!("cannot read {path}"))
+        input::read_text(path).map(Some).with_context(|| format!("failed to read {path}"))
     };
     for pair in text.split(',') {
         match pair.split_once('=') {
@@ -46,19 +46,19 @@ fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
             Some(("ca", path)) => files[0] = file(path)?,
             Some(("cert", path)) => files[1] = file(path)?,
             Some(("key", path)) => files[2] = file(path)?,
-            _ => bail!("invalid endpoint \"{pair}\": want host=…, ca=…, cert=… or key=…"),
+            _ => bail!("invalid endpoint option \"{pair}\": expected host, ca, cert or key"),
         }
     }
     if hosts.is_empty() {
-        bail!("the endpoint has no host: name one as host=tcp://HOST or host=ssh://HOST");
+        bail!("endpoint requires a host: specify host=tcp://HOST or host=ssh://HOST");
     }
     let files = match files {
         [Some(ca), Some(certificate), Some(key)] => Some(TlsFiles { ca, certificate, key }),
         [None, None, None] => None,
-        _ => bail!("ca, cert and key belong together: give all of them, or none"),
+        _ => bail!("ca, cert and key must be specified together"),
     };
     if files.is_none() && hosts.iter().any(|host| host.starts_with("tcp:")) {
-        bail!("tcp:// needs the files of a client: ca, cert and key");
+        bail!("tcp:// requires client certificates: specify ca, cert and key");
     }
     Ok((hosts, files))
 }

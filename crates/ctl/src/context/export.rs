@@ -10,25 +10,28 @@ use super::store::ContextStore;
 use crate::output;
 use crate::private_file::save;
 
-/// Arguments of `context export`.
+/// Options for `context export`.
 #[derive(Args, Debug)]
 pub struct ExportFlags {
-    /// Name
+    /// Context name
     #[arg(value_name = "CONTEXT")]
     name: String,
-    /// File, which must not exist; "-" is stdout (default: ./CONTEXT.dockercontext)
+    /// Output file, which must not exist ('-' for STDOUT, default: ./CONTEXT.dockercontext)
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
 }
 
 impl ExportFlags {
-    /// Writes the file.
+    /// Writes the context archive.
     pub fn run(self) -> Result<()> {
         let data = ContextStore::open()?.get(&self.name)?.archive()?;
         let file = self.file.unwrap_or_else(|| format!("{}.dockercontext", self.name).into());
         if file == Path::new("-") {
             if std::io::stdout().is_terminal() {
-                bail!("a context is nothing for a terminal: name a file, or redirect it");
+                bail!(
+                    "cannot write a context archive to a terminal: specify a file or redirect \
+                     the output"
+                );
             }
             return Ok(output::raw(&data)?);
         }

@@ -1,5 +1,5 @@
-//! A context as Docker's commands write it: `meta.json` and the files of a client, in a folder or an archive. So `docker context
-//! import` takes ours, and we take Docker's.
+//! Docker-compatible context format: `meta.json` and TLS files, in a directory or tar archive. Contexts can be exchanged
+//! with `docker context import` and `export`.
 
 use std::io::{Cursor, Read};
 use std::path::Path;
@@ -12,48 +12,49 @@ pub const META: &str = "meta.json";
 pub const CA: &str = "ca.pem";
 pub const CERTIFICATE: &str = "cert.pem";
 pub const KEY: &str = "key.pem";
-/// Folder of the archive with the files, named after Docker's endpoint.
+/// Archive directory for the TLS files, named after Docker's endpoint.
 const TLS_DIR: &str = "tls/docker";
-/// Bytes of a file in an archive: a chain of certificates has some thousands.
+/// Maximum size of an archive entry in bytes. A certificate chain is only a few kilobytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// The files of a client, in PEM.
+/// PEM-encoded client credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Roots by which it knows the nodes.
+    /// Root CA certificates for verifying nodes.
     pub ca: String,
     pub certificate: String,
     pub key: String,
 }
 
-/// Daemons of a cluster, and what it takes to use them.
+/// Named set of cluster endpoints and credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Context {
     pub name: String,
     pub description: String,
-    /// As `tcp://m1:2376`. Any of them will do.
+    /// Equivalent daemon endpoints, such as `tcp://m1:2376`.
     pub hosts: Vec<String>,
     pub files: Option<TlsFiles>,
 }
 
 impl TlsFiles {
-    /// Reads them from a folder, by the names that Docker's clients look for.
+    /// Reads the files from a directory, using Docker's file names.
     pub fn read(dir: &Path) -> Result<Self> {
         let file = |name: &str| {
             let path = dir.join(name);
-            std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
+            std::fs::read_to_string(&path)
+                .with_context(|| format!("failed to read {}", path.display()))
         };
         Ok(Self { ca: file(CA)?, certificate: file(CERTIFICATE)?, key: file(KEY)? })
     }
 
-    /// Their names and texts.
+    /// Returns the name and content of each file.
     pub fn entries(&self) -> [(&'static str, &str); 3] {
         [(CA, &self.ca), (CERTIFICATE, &self.certificate), (KEY, &self.key)]
     }
 }
 
 impl Context {
-    /// What stands in `meta.json`. Docker knows one host, and leaves other endpoints alone.
+    /// Returns the content of `meta.json`. Docker supports only one host and ignores the additional `swarm` endpoint.
     pub fn meta(&self) -> Value {
         let mut endpoints = json!({ "swarm": { "Hosts": self.hosts } });
         if let Some(host) = self.hosts.iter().find(|host| !host.starts_with("unix:")) {
@@ -63,7 +64,7 @@ impl Context {
         json!({ "Name": self.name, "Metadata": metadata, "Endpoints": endpoints })
     }
 
-    /// Reads what [`Self::meta`] or Docker has written, for a context called `name`.
+    /// Creates a context from metadata written by [`Self::meta`] or by Docker.
     pub fn from_meta(name: &str, meta: &Value, files: Option<TlsFiles>) -> Self {
         let endpoints = &meta["Endpoints"];
         let swarm_hosts = endpoints["swarm"]["Hosts"].as_array().into_iter().flatten();
@@ -76,7 +77,7 @@ impl Context {
         Self { name: name.to_owned(), description: description.to_owned(), hosts, files }
     }
 
-    /// The context as one file.
+    /// Serializes the context as a tar archive.
     pub fn archive(&self) -> Result<Vec<u8>> {
         let mut archive = Builder::new(Vec::new());
         let meta = self.meta().to_string();
@@ -91,11 +92,11 @@ impl Context {
         Ok(archive.into_inner()?)
     }
 
-    /// Reads such a file, for a context called `name`.
+    /// Parses a context archive and names the context `name`.
     pub fn unpack(name: &str, data: &[u8]) -> Result<Self> {
         let (mut meta, mut contents) = (None, [const { String::new() }; 3]);
         for entry in Archive::new(Cursor::new(data)).entries()? {
-            let entry = entry.context("it is no exported context")?;
+            let entry = entry.context("invalid context archive")?;
             let path = entry.path()?.into_owned();
             let mut text = String::new();
             if !entry.header().entry_type().is_file() {
@@ -109,7 +110,7 @@ impl Context {
                 None => {}
             }
         }
-        let Some(meta) = meta else { bail!("it is no exported context: it has no {META}") };
+        let Some(meta) = meta else { bail!("invalid context archive: missing {META}") };
         let [ca, certificate, key] = contents;
         let has_files = !key.is_empty();
         Ok(Self::from_meta(name, &meta, has_files.then_some(TlsFiles { ca, certificate, key })))
@@ -125,8 +126,12 @@ mod tests {
         let text = str::to_owned;
         let files = TlsFiles { ca: text("root"), certificate: text("cert"), key: text("key") };
         let hosts = vec![text("tcp://m1:2376"), text("tcp://m2:2376")];
-        let context =
-            Context { name: text("prod"), description: text("ours"), hosts, files: Some(files) };
+        let context = Context {
+            name: text("prod"),
+            description: text("production"),
+            hosts,
+            files: Some(files),
+        };
         let actual = Context::unpack("prod", &context.archive().unwrap()).unwrap();
         assert!(actual == context);
         assert_eq!(context.meta()["Endpoints"]["docker"]["Host"], "tcp://m1:2376");

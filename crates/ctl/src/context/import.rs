@@ -7,24 +7,24 @@ use super::format::Context;
 use super::store::ContextStore;
 use crate::{input, output};
 
-/// Arguments of `context import`.
+/// Options for `context import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
-    /// Name that it gets here
+    /// Name for the imported context
     #[arg(value_name = "CONTEXT")]
     name: String,
-    /// File of 'context export' or 'client create', or of Docker's; "-" is stdin
+    /// Archive from 'context export', 'client create' or Docker ('-' for STDIN)
     #[arg(value_name = "FILE|-")]
     file: String,
 }
 
 impl ImportFlags {
-    /// Makes the context and shows its name.
+    /// Imports the context and prints its name.
     pub async fn run(self) -> Result<()> {
         let data = input::read(&self.file).await?;
         let context = Context::unpack(&self.name, &data).with_context(|| self.file.clone())?;
         if context.hosts.is_empty() {
-            bail!("{} names no daemon", self.file);
+            bail!("{} contains no endpoints", self.file);
         }
         ContextStore::open()?.add(&context)?;
         output::line(&self.name)?;

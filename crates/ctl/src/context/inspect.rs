@@ -8,18 +8,18 @@ use super::format::{CA, CERTIFICATE, KEY};
 use super::store::ContextStore;
 use crate::inspect::{self, FormatFlags};
 
-/// Flags of `context inspect`.
+/// Options for `context inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Contexts; without any, the one that counts
+    /// Contexts to inspect (default: the current context)
     #[arg(value_name = "CONTEXT")]
     names: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the contexts.
+    /// Prints the contexts.
     pub fn run(self) -> Result<()> {
         let store = ContextStore::open()?;
         let names = if self.names.is_empty() { vec![store.active()?] } else { self.names };

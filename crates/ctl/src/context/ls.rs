@@ -12,7 +12,7 @@ use crate::natural_sort::natural_cmp;
 const COLUMNS: &[Column] =
     &[("NAME", "_Name"), ("DESCRIPTION", "Description"), ("ENDPOINT", "DockerEndpoint")];
 
-/// Flags of `context ls`.
+/// Options for `context ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -7,13 +7,13 @@ use super::store::{ContextStore, DEFAULT};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `context rm`.
+/// Options for `context rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Also remove the one that counts; then it is the daemon of this host
+    /// Force the removal of the current context and switch to "default"
     #[arg(short, long)]
     force: bool,
-    /// Contexts
+    /// Contexts to remove
     #[arg(value_name = "CONTEXT", required = true)]
     names: Vec<String>,
 }
@@ -35,7 +35,9 @@ impl RmFlags {
 fn remove(store: &ContextStore, name: &str, force: bool) -> Result<()> {
     if name != DEFAULT && store.current()? == name {
         if !force {
-            return Err(anyhow!("context {name} counts at present: use another one, or --force"));
+            return Err(anyhow!(
+                "context \"{name}\" is in use: switch to another context or pass --force"
+            ));
         }
         store.set_current(DEFAULT)?;
     }

@@ -6,12 +6,12 @@ use clap::Args;
 use super::store::ContextStore;
 use crate::output;
 
-/// It has no flags.
+/// Options for `context show`.
 #[derive(Args, Debug)]
 pub struct ShowFlags {}
 
 impl ShowFlags {
-    /// Shows the name.
+    /// Prints the name of the active context.
     pub fn run(self) -> Result<()> {
         Ok(output::line(ContextStore::open()?.active()?)?)
     }

@@ -1,4 +1,4 @@
-//! The contexts of this user: a folder each, and the name of the one that counts.
+//! Per-user context storage: one directory per context, and a file with the name of the current context.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,18 +10,18 @@ use super::format::{Context, KEY, META, TlsFiles};
 use crate::endpoint::DEFAULT_SOCKET;
 use crate::private_file::StagingDir;
 
-/// The context that is always there: the daemon of this host.
+/// Name of the built-in context for the local daemon.
 pub const DEFAULT: &str = "default";
-/// Names a context for single commands.
+/// Environment variable that overrides the current context.
 pub const CONTEXT_ENV: &str = "SWARM_CONTEXT";
-/// Has the name of the context that counts.
+/// File that stores the name of the current context.
 const CURRENT_FILE: &str = "context";
 
-/// The folder with all of them.
+/// Directory that holds the user's contexts.
 pub struct ContextStore(PathBuf);
 
 impl ContextStore {
-    /// Those in `$SWARM_CONFIG`, or else in the user's own folder.
+    /// Opens the store in `$SWARM_CONFIG`, or in the user's configuration directory by default.
     pub fn open() -> Result<Self> {
         let variable = |name: &str| {
             std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
@@ -31,30 +31,30 @@ impl ContextStore {
             Some(variable("XDG_CONFIG_HOME").or_else(home)?.join("swarmctl"))
         };
         let dir = variable("SWARM_CONFIG").or_else(config);
-        dir.map(Self).context("neither SWARM_CONFIG nor HOME says where contexts are kept")
+        dir.map(Self).context("failed to locate the context directory: set SWARM_CONFIG or HOME")
     }
 
     fn dir(&self, name: &str) -> PathBuf {
         self.0.join("contexts").join(name)
     }
 
-    /// The name of the one that counts.
+    /// Returns the name of the context selected with `context use`.
     pub fn current(&self) -> Result<String> {
         let path = self.0.join(CURRENT_FILE);
         match fs::read_to_string(&path) {
             Ok(name) => Ok(name.trim().to_owned()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.to_owned()),
-            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
         }
     }
 
-    /// The name of the one that this command would use: the environment comes first.
+    /// Returns the name of the context in effect. The environment takes precedence over [`Self::current`].
     pub fn active(&self) -> Result<String> {
         let from_env = std::env::var(CONTEXT_ENV).ok().filter(|name| !name.is_empty());
         from_env.map_or_else(|| self.current(), Ok)
     }
 
-    /// From now on, this one counts.
+    /// Sets the current context.
     pub fn set_current(&self, name: &str) -> Result<()> {
         let path = self.0.join(CURRENT_FILE);
         let result = if name == DEFAULT {
@@ -66,35 +66,35 @@ impl ContextStore {
             self.get(name)?;
             fs::write(&path, format!("{name}\n"))
         };
-        result.with_context(|| format!("write {}", path.display()))
+        result.with_context(|| format!("failed to write {}", path.display()))
     }
 
-    /// All, without the default one.
+    /// Lists all contexts except the default context.
     pub fn list(&self) -> Result<Vec<Context>> {
         let dir = self.0.join("contexts");
         let entries = match fs::read_dir(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.with_context(|| format!("read {}", dir.display()))?,
+            entries => entries.with_context(|| format!("failed to read {}", dir.display()))?,
         };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        // Drafts begin with a dot.
+        // Skip staging directories, which start with a dot.
         names.filter(|name| !name.starts_with('.')).map(|name| self.get(&name)).collect()
     }
 
-    /// The one of this name.
+    /// Loads a context by name.
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT {
             let hosts = vec![format!("unix://{}", DEFAULT_SOCKET)];
-            let description = "The daemon of this host".to_owned();
+            let description = "Local daemon".to_owned();
             return Ok(Context { name: DEFAULT.into(), description, hosts, files: None });
         }
         swarm_api::name::validate_file(name)?;
         let dir = self.dir(name);
         let text = match fs::read_to_string(dir.join(META)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                bail!("context {name} not found: 'swarmctl context ls' lists them")
+                bail!("context {name} not found: run 'swarmctl context ls' to list contexts")
             }
-            text => text.with_context(|| format!("read {}", dir.display()))?,
+            text => text.with_context(|| format!("failed to read {}", dir.display()))?,
         };
         let meta = serde_json::from_str(&text);
         let meta = meta.with_context(|| format!("{}/{META}", dir.display()))?;
@@ -102,16 +102,17 @@ impl ContextStore {
         Ok(Context::from_meta(name, &meta, files))
     }
 
-    /// Adds a new one.
+    /// Saves a new context. Fails if the name already exists.
     pub fn add(&self, context: &Context) -> Result<()> {
         let name = &context.name;
         swarm_api::name::validate_file(name)?;
         let dir = self.dir(name);
         if name == DEFAULT || dir.exists() {
-            bail!("context {name} exists already: remove it first, or choose another name");
+            bail!("context {name} already exists: remove it first or choose another name");
         }
         let parent = self.0.join("contexts");
-        fs::create_dir_all(&parent).with_context(|| format!("make {}", parent.display()))?;
+        fs::create_dir_all(&parent)
+            .with_context(|| format!("failed to create directory {}", parent.display()))?;
         let staging = StagingDir::new(&dir)?;
         staging.write(META, &context.meta().to_string())?;
         for (name, text) in context.files.iter().flat_map(TlsFiles::entries) {
@@ -120,14 +121,14 @@ impl ContextStore {
         staging.finish()
     }
 
-    /// Removes one, with its files.
+    /// Removes a context and its credentials.
     pub fn remove(&self, name: &str) -> Result<()> {
         if name == DEFAULT {
-            bail!("context {DEFAULT} cannot be removed: it is the daemon of this host");
+            bail!("the {DEFAULT} context cannot be removed");
         }
         self.get(name)?;
         let dir = self.dir(name);
-        fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))
+        fs::remove_dir_all(&dir).with_context(|| format!("failed to remove {}", dir.display()))
     }
 }
 

@@ -6,16 +6,16 @@ use clap::Args;
 use super::store::ContextStore;
 use crate::output;
 
-/// Arguments of `context use`.
+/// Options for `context use`.
 #[derive(Args, Debug)]
 pub struct UseFlags {
-    /// Name; "default" is the daemon of this host
+    /// Context name ("default" for the local daemon)
     #[arg(value_name = "CONTEXT")]
     name: String,
 }
 
 impl UseFlags {
-    /// Notes it and shows its name.
+    /// Sets the current context and prints its name.
     pub fn run(self) -> Result<()> {
         ContextStore::open()?.set_current(&self.name)?;
         output::line(&self.name)?;

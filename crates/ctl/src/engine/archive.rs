@@ -1,4 +1,4 @@
-//! Archives that an engine sends or takes: images and files of containers, for `export`, `save`, `load` and `import`.
+//! Streams tar archives to and from an engine, for `export`, `save`, `load` and `import`.
 
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
@@ -16,24 +16,24 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{Body, stream_body};
 use crate::error::interrupted;
 
-/// Bytes that are read at a time.
+/// Upload chunk size in bytes.
 const CHUNK_SIZE: usize = 512 << 10;
-/// Pieces that are read before the engine takes them.
+/// Number of chunks to read ahead of the upload.
 const READ_AHEAD: usize = 4;
 
 /// Fails if an archive would be written to a terminal.
 pub fn check_output(file: Option<&Path>) -> Result<()> {
     if file.is_none() && io::stdout().is_terminal() {
-        bail!("an archive is nothing for a terminal: use --output FILE, or redirect it");
+        bail!("cannot write an archive to a terminal: use --output FILE or redirect the output");
     }
     Ok(())
 }
 
-/// Writes an archive to a file, or to standard output. The file appears under its name only when it is complete.
+/// Writes an archive to a file or stdout. A regular file is created atomically.
 pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<()> {
     let Some(path) = file else { return copy(response, &mut tokio::io::stdout()).await };
-    let context = || format!("cannot write {}", path.display());
-    // Devices and pipes are written as they are.
+    let context = || format!("failed to write {}", path.display());
+    // Write directly to devices and pipes.
     if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         let mut writer = tokio::fs::File::create(path).await.with_context(context)?;
         return copy(response, &mut writer).await;
@@ -44,7 +44,7 @@ pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<(
     let mut writer = tokio::fs::File::from_std(temp_file.reopen().with_context(context)?);
     tokio::select! {
         copied = copy(response, &mut writer) => copied?,
-        // The end of the process would leave the part that has come.
+        // Handle Ctrl-C so that the partial file is removed.
         _ = tokio::signal::ctrl_c() => return Err(interrupted()),
     }
     temp_file.persist(path).with_context(context)?;
@@ -57,33 +57,33 @@ async fn copy(
 ) -> Result<()> {
     let mut archive = response.into_body().into_data_stream();
     while let Some(chunk) = archive.next().await {
-        let chunk = chunk.context("the node has not sent the whole archive");
-        writer.write_all(&chunk?).await.context("cannot write the archive")?;
+        let chunk = chunk.context("incomplete archive received from the node");
+        writer.write_all(&chunk?).await.context("failed to write archive")?;
     }
-    writer.flush().await.context("cannot write the archive")
+    writer.flush().await.context("failed to write archive")
 }
 
-/// The content of a file, or of standard input if there is none, as the body of a request. What is received after the request
-/// tells whether all of it could be read.
+/// Streams a file, or stdin if `None`, as a request body. After the request, the receiver yields the result of reading
+/// the input.
 pub fn upload(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result<()>>)> {
     let mut source: Box<dyn Read + Send> = match file {
         Some(path) => {
             let file = std::fs::File::open(path);
-            Box::new(file.with_context(|| format!("cannot open {}", path.display()))?)
+            Box::new(file.with_context(|| format!("failed to open {}", path.display()))?)
         }
         None if io::stdin().is_terminal() => {
-            bail!("there is no archive on standard input: name a file, or redirect one")
+            bail!("no archive on stdin: specify a file or redirect the input")
         }
         None => Box::new(io::stdin()),
     };
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     let (result_tx, result_rx) = oneshot::channel();
-    // This runs in a thread of its own, because a blocked read of stdin must not delay the end of the process.
+    // Use a detached thread, because a blocked read from stdin must not delay process exit.
     std::thread::spawn(move || {
         let result = send(&mut source, &sender);
         if result.is_err() {
-            // Without an error at its end, the engine would take a part for the whole.
-            let _ = sender.blocking_send(Err(io::Error::other("the archive cannot be read")));
+            // Fail the body, or the engine would accept the truncated archive as complete.
+            let _ = sender.blocking_send(Err(io::Error::other("failed to read archive")));
         }
         let _ = result_tx.send(result);
     });
@@ -94,7 +94,7 @@ fn send(source: &mut dyn Read, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_SIZE);
         source.take(CHUNK_SIZE as u64).read_to_end(&mut chunk)?;
-        // If nobody takes it, the engine has refused the request, and its answer explains why.
+        // A closed channel means that the engine rejected the request; its response contains the error.
         if chunk.is_empty() || sender.blocking_send(Ok(chunk.into())).is_err() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! One question to the engines of all nodes.
+//! Sends a request to the engines of all nodes.
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
@@ -9,11 +9,11 @@ use super::Engine;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Nodes that are asked at the same time.
+/// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
 
-/// What a path shows on each node that is ready, with the node's name. One that does not answer is told as a warning, unless
-/// none of them does.
+/// Sends a GET request to every ready node and returns the responses with their hostnames. Failures are printed as
+/// warnings, unless all nodes fail.
 pub async fn get_from_all_nodes(client: &Client, path: &str) -> Result<Vec<(String, Value)>> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let requests = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {

@@ -1,4 +1,4 @@
-//! What an engine tells while it works on an image: lines of JSON. On a terminal each layer has a line that changes.
+//! Displays the JSON progress stream of image operations. On a terminal, each layer's line is updated in place.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -14,12 +14,12 @@ use tokio_util::io::StreamReader;
 
 use super::connection_lost;
 
-/// Where the steps are shown.
+/// Destination of progress output.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ProgressOutput {
     Quiet,
     Stdout,
-    /// On standard error, because the output belongs to something else.
+    /// Standard error, for commands that use stdout for other output.
     Stderr,
 }
 
@@ -32,7 +32,7 @@ impl ProgressOutput {
         }
     }
 
-    /// Columns and rows, if it is a terminal.
+    /// Returns the columns and rows, if the destination is a terminal.
     fn size(self) -> Option<(usize, usize)> {
         let is_terminal = match self {
             Self::Quiet => false,
@@ -44,7 +44,7 @@ impl ProgressOutput {
     }
 }
 
-/// Reads what an engine tells to its end, and fails if its work does. What it tells to programs is returned.
+/// Displays the progress stream until EOF and returns its `aux` messages. Fails if the stream reports an error.
 pub async fn display_progress(
     response: Response<Incoming>,
     output: ProgressOutput,
@@ -66,17 +66,17 @@ pub async fn display_progress(
     Ok(aux)
 }
 
-/// The lines that can still change.
+/// Tracks the layer lines that may still be updated.
 #[derive(Default)]
 struct Renderer {
     /// Columns and rows of the terminal.
     size: Option<(usize, usize)>,
-    /// The layers that have a line, the oldest first, and what it says.
+    /// Layer IDs with their last printed lines, oldest first.
     layers: Vec<(String, String)>,
 }
 
 impl Renderer {
-    /// The text that shows a step.
+    /// Returns the output for one progress message.
     fn draw(&mut self, message: &Value) -> String {
         let text = |key: &str| message[key].as_str().unwrap_or_default();
         if let Some(stream) = message["stream"].as_str() {
@@ -95,7 +95,7 @@ impl Renderer {
         let line = escape_single_line(line.trim_end());
         match self.size {
             Some((width, height)) => {
-                // The last column stays free: a terminal may go to the next line after it.
+                // Leave the last column empty, because some terminals wrap after it.
                 let line: String = line.chars().take(width.saturating_sub(1)).collect();
                 self.redraw(id, line, height)
             }
@@ -118,7 +118,7 @@ impl Renderer {
             return format!("{line}\n");
         };
         let up = self.layers.len() - index;
-        // What has left the screen cannot be changed.
+        // Lines that have scrolled off the screen cannot be updated.
         if up >= height { String::new() } else { format!("\x1b[{up}A\x1b[2K{line}\r\x1b[{up}B") }
     }
 }

@@ -1,4 +1,4 @@
-//! `swarmctl build`: an image of a folder with a Dockerfile, built by the connected node or another one.
+//! `swarmctl build`: builds an image from a Dockerfile on the connected node or another node.
 
 mod context;
 mod platforms;
@@ -28,78 +28,79 @@ use crate::engine::{Engine, empty_body, path, stream_body};
 use crate::registry_auth::RegistryRef;
 use crate::{input, output, registry_auth};
 
-/// Standard input in the place of a path.
+/// Path argument that selects stdin.
 const STDIN_PATH: &str = "-";
-/// Begin the address of what is built in place of a folder.
+/// Prefixes that identify a remote build context.
 const REMOTE_PREFIXES: [&str; 5] = ["git://", "git@", "http://", "https://", "ssh://"];
-/// The file that is built, unless another one is named.
+/// Default Dockerfile name.
 const DOCKERFILE: &str = "Dockerfile";
-/// Pieces of the archive that wait for the node.
+/// Number of context chunks buffered for the upload.
 const QUEUE_CAPACITY: usize = 16;
 
-/// Flags of `build`.
+/// Options for `build`.
 #[derive(Args, Debug, Default)]
 pub struct BuildFlags {
-    /// Name of the image; repeatable
+    /// Name and optionally a tag for the image (repeatable)
     #[arg(short, long, value_name = "NAME[:TAG]")]
     pub tag: Vec<String>,
-    /// Dockerfile; the default is that of the folder, and "-" reads standard input
+    /// Path to the Dockerfile ('-' for STDIN, default: PATH/Dockerfile)
     #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Stage to build; the default is the last one
+    /// Set the target build stage (default: the last stage)
     #[arg(long, value_name = "STAGE", default_value = "")]
     pub target: String,
-    /// Value for an ARG, or its name alone for that of the environment; repeatable
+    /// Set a build-time variable (NAME alone uses the local value, repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub build_arg: Vec<String>,
-    /// Label of the image; repeatable
+    /// Set an image label (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub label: Vec<String>,
-    /// File for 'RUN --mount=type=secret'; repeatable
+    /// Secret to expose to 'RUN --mount=type=secret' (repeatable)
     #[arg(long, value_name = "id=NAME[,src=FILE|env=VARIABLE]")]
     pub secret: Vec<String>,
-    /// Make all steps anew
+    /// Do not use cache when building the image
     #[arg(long)]
     pub no_cache: bool,
-    /// Look for newer base images
+    /// Always attempt to pull newer versions of the base images
     #[arg(long)]
     pub pull: bool,
-    /// The only images to take steps from; repeatable
+    /// Use only the specified images as cache sources (repeatable)
     #[arg(long, value_name = "IMAGE")]
     pub cache_from: Vec<String>,
-    /// Platform of the image; several, as linux/amd64,linux/arm64, make one image for each, with one name
+    /// Set the target platform; a list (e.g., linux/amd64,linux/arm64) builds a multi-platform image
     #[arg(long, value_name = "OS/ARCHITECTURE", default_value = "")]
     pub platform: String,
-    /// Network of RUN commands: default, none, host, or one by name
+    /// Set the networking mode for RUN instructions ("default", "none", "host", or a network name)
     #[arg(long, value_name = "NETWORK", default_value = "")]
     pub network: String,
-    /// Grant a privilege to the Dockerfile: network.host allows 'RUN --network=host'
+    /// Allow a privileged entitlement (network.host enables 'RUN --network=host')
     #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',')]
     pub allow: Vec<String>,
-    /// Line for the hosts file of RUN commands; repeatable
+    /// Add a custom host-to-IP mapping for RUN instructions (repeatable)
     #[arg(long, value_name = "HOST:IP")]
     pub add_host: Vec<String>,
-    /// Push the image: to the registry that its name says, or else to the cluster's own one
+    /// Push the image to the registry in its name, or to the built-in registry by default
     #[arg(long)]
     pub push: bool,
-    /// Only print the image's id
+    /// Suppress the build output and print the image ID on success
     #[arg(short, long)]
     pub quiet: bool,
-    /// Write the image's id into a file
+    /// Write the image ID to the file
     #[arg(long, value_name = "FILE")]
     pub iidfile: Option<PathBuf>,
     #[command(flatten)]
     pub node: NodeFlag,
-    /// Folder to build, or the address of a git repository or an archive; "-" builds a Dockerfile alone, from standard input
+    /// Build context: a directory, the URL of a Git repository or archive, or '-' to read a Dockerfile from STDIN
+    /// without a context
     #[arg(value_name = "PATH")]
     pub context_dir: PathBuf,
-    /// The Dockerfile, if it came from standard input
+    /// Dockerfile contents, if read from stdin
     #[arg(skip)]
     pub stdin_dockerfile: Option<String>,
 }
 
 impl BuildFlags {
-    /// Builds the image, and pushes it if that is wanted.
+    /// Builds the image and pushes it if requested.
     pub async fn run(mut self, client: &Client) -> Result<()> {
         let mut push_refs = Vec::new();
         if self.push {
@@ -107,7 +108,7 @@ impl BuildFlags {
                 push_refs.push(RegistryRef::resolve(client, tag).await?.0);
             }
             if push_refs.is_empty() {
-                bail!("an image needs a name to be pushed: give it one with --tag");
+                bail!("--push requires an image name: specify one with --tag");
             }
         }
         let extra_tags = push_refs.iter().filter(|reference| !self.tag.contains(reference));
@@ -126,12 +127,13 @@ impl BuildFlags {
             output::line(&id)?;
         }
         if let Some(file) = &self.iidfile {
-            std::fs::write(file, id).with_context(|| format!("cannot write {}", file.display()))?;
+            std::fs::write(file, id)
+                .with_context(|| format!("failed to write {}", file.display()))?;
         }
         Ok(())
     }
 
-    /// Builds the image, and shows how that goes on. Gives its id, or the digest of the index if it is for several platforms.
+    /// Builds the image and displays progress. Returns the image ID, or the index digest for a multi-platform build.
     pub async fn build(&self, client: &Client, progress: ProgressOutput) -> Result<String> {
         let platforms = self.platform.split(',').map(str::trim).filter(|text| !text.is_empty());
         match platforms.collect::<Vec<_>>().as_slice() {
@@ -142,7 +144,7 @@ impl BuildFlags {
         }
     }
 
-    /// Sends the folder to a node.
+    /// Builds the image on one node, uploading the context unless it is remote.
     async fn build_on(
         &self,
         engine: &Engine,
@@ -164,12 +166,12 @@ impl BuildFlags {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let pack_task = tokio::task::spawn_blocking(move || context.pack(sender));
         let response = engine.send(request.body(stream_body(ReceiverStream::new(receiver)))?).await;
-        // What could not be read explains all that follows.
-        pack_task.await?.context("cannot read the folder")?;
+        // Report a read error first, because it also causes the request to fail.
+        pack_task.await?.context("failed to read build context")?;
         Ok(image_id(&display_progress(response?, progress).await?))
     }
 
-    /// Has a node build what is at an address.
+    /// Builds the image from a context URL that the node fetches.
     async fn build_remote(
         &self,
         engine: &Engine,
@@ -179,7 +181,7 @@ impl BuildFlags {
         progress: ProgressOutput,
     ) -> Result<String> {
         if self.stdin_dockerfile.is_some() {
-            bail!("{address} has a Dockerfile: none is read from standard input");
+            bail!("cannot read a Dockerfile from stdin with the remote context {address}");
         }
         let file = self.file.as_deref().unwrap_or(Path::new(DOCKERFILE)).display().to_string();
         let request = self.request(self.path(&file, address, platform, tags)?)?;
@@ -197,7 +199,7 @@ impl BuildFlags {
         })
     }
 
-    /// The path of the call, for a folder that is sent or for the one at an address.
+    /// Returns the path and query of the build request. `remote` is empty for an uploaded context.
     fn path(
         &self,
         dockerfile: &str,
@@ -233,26 +235,29 @@ impl BuildFlags {
     }
 }
 
-/// The address that a folder's path is, if it is one.
+/// Returns the context path as a URL, if it refers to a remote context.
 fn remote_url(dir: &Path) -> Option<&str> {
     let text = dir.to_str()?;
     REMOTE_PREFIXES.iter().any(|prefix| text.starts_with(prefix)).then_some(text)
 }
 
-/// The id of the image that was built.
+/// Returns the ID of the built image from the `aux` messages.
 fn image_id(messages: &[Value]) -> String {
     messages.iter().rev().find_map(|message| message["ID"].as_str()).unwrap_or_default().to_owned()
 }
 
-/// The Dockerfile on standard input.
+/// Reads a Dockerfile from stdin.
 async fn read_stdin_dockerfile() -> Result<String> {
     match String::from_utf8(input::read(STDIN_PATH).await?) {
         Ok(text) if !text.contains('\0') => Ok(text),
-        _ => bail!("standard input is no Dockerfile: unpack an archive, and name its folder"),
+        _ => bail!(
+            "stdin is not a Dockerfile: to build from an archive, extract it and specify the \
+             directory"
+        ),
     }
 }
 
-/// `NAME=VALUE`, or a name whose value `missing` knows.
+/// Parses `NAME=VALUE` arguments, using `default` to obtain the value of a bare `NAME`.
 fn pairs(
     args: &[String],
     default: impl Fn(&str) -> Option<String>,
@@ -264,10 +269,10 @@ fn pairs(
     args.iter().map(pair).collect()
 }
 
-/// The user's logins at the registries of the base images.
+/// Encodes the user's credentials for the base images' registries as an `X-Registry-Config` value.
 async fn registry_config(dockerfile: &str) -> String {
     let mut auths = BTreeMap::new();
-    // The node says what is wrong with the file.
+    // Ignore parse errors; the node reports them.
     let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
     for stage in stages {
         let is_stage = stage.base.contains('$') || stage.base == "scratch";
@@ -294,9 +299,9 @@ mod tests {
     #[test]
     fn bare_names_use_default_value() {
         let args = ["A=1=2".to_owned(), "B".to_owned()];
-        let pairs = pairs(&args, |name| Some(format!("own {name}")));
+        let pairs = pairs(&args, |name| Some(format!("default {name}")));
         assert_eq!(pairs["A"].as_deref(), Some("1=2"));
-        assert_eq!(pairs["B"].as_deref(), Some("own B"));
+        assert_eq!(pairs["B"].as_deref(), Some("default B"));
     }
 
     #[test]

@@ -22,26 +22,26 @@ const COLUMNS: &[Column] = &[
     ("SIZE", "Size"),
     ("COMMENT", "Comment"),
 ];
-/// Letters of a command that a table shows.
+/// Length of truncated commands in characters.
 const MAX_COMMAND_LEN: usize = 45;
 
-/// Flags of `image history`.
+/// Options for `image history`.
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
-    /// Show ids and commands in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
     #[command(flatten)]
     list: ListFlags,
     #[command(flatten)]
     node: NodeFlag,
-    /// Image
+    /// Image name or ID
     #[arg(value_name = "IMAGE")]
     image: String,
 }
 
 impl HistoryFlags {
-    /// Lists the steps, the newest first.
+    /// Lists the image history, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let path = path(&["images", &self.image, "history"], &[]);
         let steps = self.node.engine(client).get(path).await?;

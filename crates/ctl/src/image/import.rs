@@ -14,30 +14,30 @@ use crate::engine::archive::upload;
 use crate::engine::json_progress::{ProgressOutput, display_progress};
 use crate::engine::path;
 
-/// Flags of `image import`.
+/// Options for `image import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
-    /// Dockerfile instruction for the image, such as 'CMD ["/web"]'; repeatable
+    /// Apply a Dockerfile instruction to the created image (e.g., 'CMD ["/web"]', repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// What the image is, for its history
+    /// Set the commit message for the imported image
     #[arg(short, long, default_value = "", hide_default_value = true)]
     message: String,
-    /// Platform of the programs in it, as linux/arm64; without it, the node's
+    /// Platform of the image (e.g., linux/arm64, default: the node's platform)
     #[arg(long, default_value = "", hide_default_value = true)]
     platform: String,
     #[command(flatten)]
     node: NodeFlag,
-    /// Archive of the root file system (tar, also compressed); "-" is stdin
+    /// Tar archive of the root filesystem, optionally compressed ('-' for STDIN)
     #[arg(value_name = "FILE|-")]
     file: PathBuf,
-    /// Name of the image
+    /// Name of the new image
     #[arg(value_name = "REPOSITORY[:TAG]", default_value = "")]
     reference: String,
 }
 
 impl ImportFlags {
-    /// Sends the archive to the node and shows the image's id.
+    /// Uploads the archive to the node and prints the image ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.reference.is_empty() {
             ImageRef::parse(&self.reference)?;
@@ -53,9 +53,9 @@ impl ImportFlags {
         let request = request.header(CONTENT_TYPE, "application/x-tar");
         let (body, read_result) = upload((self.file.as_os_str() != "-").then_some(&self.file))?;
         let response = self.node.engine(client).send(request.body(body)?).await;
-        // What could not be read explains all that follows.
+        // Report a read error first, because it also causes the request to fail.
         if let Ok(result) = read_result.await {
-            result.context("cannot read the archive")?;
+            result.context("failed to read archive")?;
         }
         display_progress(response?, ProgressOutput::Stdout).await.map(drop)
     }

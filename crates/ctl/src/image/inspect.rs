@@ -8,20 +8,20 @@ use crate::client::Client;
 use crate::engine::path;
 use crate::inspect::{FormatFlags, print};
 
-/// Flags of `image inspect`.
+/// Options for `image inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
-    /// Images
+    /// Images to inspect
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows all there is to say of the images.
+    /// Prints detailed information on the images.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
         let (mut images, mut errors) = (Vec::new(), Vec::new());

@@ -13,13 +13,13 @@ use crate::engine::archive::upload;
 use crate::engine::json_progress::{ProgressOutput, display_progress};
 use crate::engine::{Engine, path};
 
-/// Flags of `image load`.
+/// Options for `image load`.
 #[derive(Args, Debug)]
 pub struct LoadFlags {
-    /// Archive to read in place of stdin
+    /// Read from a tar archive file instead of STDIN
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Only say what went wrong
+    /// Suppress the load output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -27,23 +27,23 @@ pub struct LoadFlags {
 }
 
 impl LoadFlags {
-    /// Sends the archive to the node.
+    /// Uploads the archive to the node.
     pub async fn run(self, client: &Client) -> Result<()> {
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
         load(&self.node.engine(client), self.input.as_deref(), progress).await
     }
 }
 
-/// Sends an archive to a node: a file, or standard input.
+/// Uploads an image archive from a file or stdin to a node.
 pub async fn load(engine: &Engine, file: Option<&Path>, progress: ProgressOutput) -> Result<()> {
     let quiet = if progress == ProgressOutput::Quiet { "1" } else { "0" };
     let request = Request::post(path(&["images", "load"], &[("quiet", quiet)]));
     let request = request.header(HOST, "node").header(CONTENT_TYPE, "application/x-tar");
     let (body, read_result) = upload(file)?;
     let response = engine.send(request.body(body)?).await;
-    // What could not be read explains all that follows.
+    // Report a read error first, because it also causes the request to fail.
     if let Ok(result) = read_result.await {
-        result.context("cannot read the archive")?;
+        result.context("failed to read archive")?;
     }
     display_progress(response?, progress).await.map(drop)
 }

@@ -29,7 +29,7 @@ const COLUMNS_WITH_DIGEST: &[Column] = &[REPOSITORY, TAG, DIGEST, ID, CREATED, S
 const CLUSTER_COLUMNS: &[Column] = &[NODE, REPOSITORY, TAG, ID, CREATED, SIZE];
 const CLUSTER_COLUMNS_WITH_DIGEST: &[Column] = &[NODE, REPOSITORY, TAG, DIGEST, ID, CREATED, SIZE];
 
-/// What stands for a name that an image does not have.
+/// Placeholder for a missing repository, tag or digest.
 const NONE: &str = "<none>";
 const FILTERS: FilterKeys = FilterKeys(&[
     ("before", &[]),
@@ -40,40 +40,40 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("until", &[]),
 ]);
 
-/// Flags of `image ls`.
+/// Options for `image ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Accepted as in Docker. It would also list intermediate images, of which there are none
+    /// Accepted for Docker compatibility; has no effect because there are no intermediate images
     #[arg(short, long, hide = true)]
     all: bool,
-    /// Also show digests
+    /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Only images with this; repeatable
+    /// Filter output based on conditions provided (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Show ids in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Those of all nodes
+    /// List images on all nodes
     #[arg(long, conflicts_with = "node")]
     nodes: bool,
     #[command(flatten)]
     node: NodeFlag,
     #[command(flatten)]
     list: ListFlags,
-    /// Only images of this repository
+    /// Only list images in this repository
     #[arg(value_name = "REPOSITORY[:TAG]")]
     repository: Option<String>,
 }
 
 impl LsFlags {
-    /// Lists images, the newest of each node first.
+    /// Lists images by node, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut filters = FilterSet::from(self.filter.as_slice()).json();
         if let Some(repository) = &self.repository {
             if !filters["reference"].is_null() {
-                bail!("an image is given both as {repository} and with --filter reference");
+                bail!("cannot specify both a repository ({repository}) and --filter reference");
             }
             filters["reference"] = json!([repository]);
         }
@@ -102,7 +102,7 @@ impl LsFlags {
     }
 }
 
-/// The fields of an image as the API lists it, once per name. `in_full` is for its id.
+/// Converts an entry of the API's image list to one row per tag. `no_trunc` disables ID truncation.
 pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) -> Vec<Value> {
     let strings = |key: &str| -> Vec<&str> {
         image[key].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
@@ -134,7 +134,7 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
         return vec![row(repository, NONE, digest)];
     }
     let split = |name: &&str| match name.rsplit_once(':') {
-        // A colon before a slash belongs to the registry's port.
+        // A colon before a slash separates the registry's port, not a tag.
         Some((repository, tag)) if !tag.contains('/') => {
             row(repository, tag, digest_of(repository))
         }

@@ -11,20 +11,20 @@ use crate::engine::{Engine, path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, input, output};
 
-const DANGLING_WARNING: &str =
-    "This removes all images of the node that have no name and no container";
-const UNUSED_WARNING: &str = "This removes all images of the node that no container uses";
+const DANGLING_WARNING: &str = "This will remove all dangling images on the node";
+const UNUSED_WARNING: &str =
+    "This will remove all images on the node that are not used by a container";
 
-/// Flags of `image prune`.
+/// Options for `image prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// All images that no container uses, not only those without a name
+    /// Remove all unused images, not just dangling images
     #[arg(short, long)]
     all: bool,
-    /// Only images with this, as until=24h; repeatable
+    /// Provide filter values (e.g., until=24h, repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not ask first
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -44,7 +44,7 @@ impl PruneFlags {
     }
 }
 
-/// Removes images that no container uses, and names them: all, or those without a name. Returns the bytes that are free now.
+/// Removes dangling images, or all unused images if `all` is set, and prints them. Returns the reclaimed space in bytes.
 pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u64> {
     let mut filters = filters.json();
     filters["dangling"] = json!([if all { "false" } else { "true" }]);

@@ -11,29 +11,29 @@ use crate::client::Client;
 use crate::engine::json_progress::ProgressOutput;
 use crate::{output, registry_auth};
 
-/// Flags of `image pull`.
+/// Options for `image pull`.
 #[derive(Args)]
 pub struct PullFlags {
-    /// Only show the pulled image's name
+    /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
-    /// User at the registry, instead of the one of 'swarmctl login'
+    /// Registry username (default: the credentials from 'swarmctl login')
     #[arg(long, default_value = "", hide_default_value = true)]
     username: String,
-    /// Password at the registry
+    /// Registry password
     #[arg(long, env = "SWARM_REGISTRY_PASSWORD", default_value = "", hide_env_values = true)]
     password: String,
-    /// Platform, as linux/arm64; without it, the node's
+    /// Platform of the image (e.g., linux/arm64, default: the node's platform)
     #[arg(long, default_value = "", hide_default_value = true)]
     platform: String,
     #[command(flatten)]
     node: NodeFlag,
-    /// Image
+    /// Image to pull
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     reference: String,
 }
 
-/// Leaves the password out.
+/// Omits the password.
 impl std::fmt::Debug for PullFlags {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PullFlags").field("reference", &self.reference).finish_non_exhaustive()
@@ -41,7 +41,7 @@ impl std::fmt::Debug for PullFlags {
 }
 
 impl PullFlags {
-    /// Has the node pull the image and shows how it goes.
+    /// Pulls the image on the node and displays progress.
     pub async fn run(self, client: &Client) -> Result<()> {
         let image = ImageRef::parse(&self.reference)?;
         let reference = image.to_string();

@@ -10,31 +10,31 @@ use crate::client::Client;
 use crate::engine::json_progress::ProgressOutput;
 use crate::output;
 
-/// Flags of `image push`.
+/// Options for `image push`.
 #[derive(Args, Debug)]
 pub struct PushFlags {
-    /// All images of this name, whatever their tags
+    /// Push all tags of the image
     #[arg(short, long)]
     all_tags: bool,
-    /// Only show the pushed image's name
+    /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Image; its name begins with the host of the registry
+    /// Image to push, including the registry host
     #[arg(value_name = "NAME[:TAG]")]
     reference: String,
 }
 
 impl PushFlags {
-    /// Has the node push the image and shows how it goes.
+    /// Pushes the image from the node and displays progress.
     pub async fn run(self, client: &Client) -> Result<()> {
         let image = ImageRef::parse(&self.reference)?;
-        // The name in full always has a tag.
+        // The normalized reference always has a tag, so check the original argument.
         let reference = image.to_string();
         let has_tag = self.reference.rsplit('/').next().is_some_and(|last| last.contains(':'));
         if self.all_tags && has_tag {
-            bail!("--all-tags and the tag of \"{}\" cannot be used together", self.reference);
+            bail!("--all-tags cannot be used with the tagged reference \"{}\"", self.reference);
         }
         let name = if self.all_tags { &self.reference } else { &reference };
         let progress = if self.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };

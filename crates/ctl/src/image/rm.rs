@@ -11,15 +11,15 @@ use crate::engine::{has_status, path, read_json};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `image rm`.
+/// Options for `image rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Remove the image with all its names
+    /// Force the removal of the image and all its tags
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Images
+    /// Images to remove
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
 }
@@ -39,7 +39,7 @@ impl RmFlags {
             }
         }
         if self.force && errors.iter().all(|error| has_status(error, StatusCode::NOT_FOUND)) {
-            // What was to be gone is gone.
+            // With `--force`, missing images do not fail the command.
             errors.iter().for_each(|error| output::diagnostic(format_args!("error: {error}")));
             return Ok(());
         }
@@ -47,7 +47,7 @@ impl RmFlags {
     }
 }
 
-/// Names what an engine says to have removed.
+/// Prints the untagged and deleted images from a removal response.
 pub fn print_removed(removed: &Value) -> Result<()> {
     for entry in removed.as_array().into_iter().flatten() {
         for action in ["Untagged", "Deleted"] {

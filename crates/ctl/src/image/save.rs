@@ -10,21 +10,21 @@ use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::{archive, path};
 
-/// Flags of `image save`.
+/// Options for `image save`.
 #[derive(Args, Debug)]
 pub struct SaveFlags {
-    /// File to write, in place of standard output
+    /// Write to a file instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
     node: NodeFlag,
-    /// Images
+    /// Images to save
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
 }
 
 impl SaveFlags {
-    /// Writes an archive of the images that 'docker load' also reads.
+    /// Writes the images to an archive that is compatible with `docker load`.
     pub async fn run(self, client: &Client) -> Result<()> {
         archive::check_output(self.output.as_deref())?;
         let names: Vec<_> = self.images.iter().map(|name| ("names", name.as_str())).collect();

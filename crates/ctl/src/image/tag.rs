@@ -9,27 +9,27 @@ use super::NodeFlag;
 use crate::client::Client;
 use crate::engine::{Engine, path};
 
-/// Arguments of `image tag`.
+/// Options for `image tag`.
 #[derive(Args, Debug)]
 pub struct TagFlags {
     #[command(flatten)]
     node: NodeFlag,
-    /// Image
+    /// Existing image
     #[arg(value_name = "SOURCE[:TAG]")]
     source: String,
-    /// Its further name
+    /// New name and optional tag
     #[arg(value_name = "TARGET[:TAG]")]
     target: String,
 }
 
 impl TagFlags {
-    /// Gives the image another name.
+    /// Tags the image.
     pub async fn run(self, client: &Client) -> Result<()> {
         tag(&self.node.engine(client), &self.source, &self.target).await
     }
 }
 
-/// Gives an image of a node another name.
+/// Tags an image on a node as `target`.
 pub async fn tag(engine: &Engine, image: &str, target: &str) -> Result<()> {
     ImageRef::parse(target)?;
     let path = path(&["images", image, "tag"], &[("repo", target)]);

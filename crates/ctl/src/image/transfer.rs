@@ -1,4 +1,4 @@
-//! Brings images to a node, from their registry or from another node, and to registries.
+//! Image transfers: pull, push, and copy between nodes.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use crate::engine::json_progress::{ProgressOutput, display_progress};
 use crate::engine::{Engine, empty_body, has_status, path, stream_body};
 use crate::registry_auth;
 
-/// Nodes that are asked for an image at the same time.
+/// Maximum number of nodes queried concurrently for an image.
 const MAX_CONCURRENCY: usize = 32;
-/// Who has not found an image on another node by then gets it from its registry.
+/// Timeout for finding an image on another node before falling back to the registry.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Has a node pull an image, with the user's login at its registry.
+/// Pulls an image on a node, using the user's stored registry credentials.
 pub async fn pull(
     engine: &Engine,
     image: &str,
@@ -36,7 +36,7 @@ pub async fn pull(
     pull_with_auth(engine, &reference, platform, auth, progress).await
 }
 
-/// Like [`pull`], with the credentials given.
+/// Like [`pull`], with explicit credentials.
 pub async fn pull_with_auth(
     engine: &Engine,
     reference: &str,
@@ -49,7 +49,7 @@ pub async fn pull_with_auth(
     display_progress(response, progress).await.map(drop)
 }
 
-/// Has a node push an image by one of its names, with the user's login at that registry.
+/// Pushes an image from a node, using the user's stored registry credentials.
 pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<()> {
     let auth = registry_auth::try_auth_for(name).await;
     let request =
@@ -57,7 +57,7 @@ pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Resu
     display_progress(engine.send(request).await?, progress).await.map(drop)
 }
 
-/// A request with the credentials for a registry, as Docker's clients send them.
+/// Builds a POST request with the `X-Registry-Auth` header that Docker clients send.
 fn request_with_auth(path: String, auth: Option<RegistryAuth>) -> hyper::http::request::Builder {
     let auth = auth.unwrap_or_default();
     let credentials = json!({
@@ -79,7 +79,7 @@ pub async fn find_source(client: &Client, image: &str) -> Option<Engine> {
     if let Some(local) = probe(Engine::new(client, None)).await {
         return Some(local);
     }
-    // A node that is no manager knows no others.
+    // Only managers can list nodes.
     let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
     let nodes = call!(client, list_nodes, request).ok()?.nodes;
     let ready = nodes.iter().filter(|node| node.is_ready());
@@ -96,8 +96,8 @@ pub async fn find_source(client: &Client, image: &str) -> Option<Engine> {
     timeout(LOOKUP_TIMEOUT, first).await.ok().flatten()
 }
 
-/// Copies an image from one node to another. False if the first does not have it. The source decides which tags its archive has,
-/// so `with_tags` must be false unless it is trusted.
+/// Copies an image between nodes. Returns `false` if the source does not have the image. The source controls the tags in
+/// the archive, so `with_tags` must be `false` unless it is trusted.
 pub async fn copy(from: &Engine, to: &Engine, image: &str, with_tags: bool) -> Result<bool> {
     let archive =
         match from.request(Method::GET, path(&["images", "get"], &[("names", image)])).await {

@@ -1,4 +1,4 @@
-//! Makes one cluster of a lab's hosts, as an administrator would: init on the first, join on the others.
+//! Forms a cluster from a lab's hosts by running `init` on the first manager and `join` on the rest.
 
 use std::time::Duration;
 
@@ -16,23 +16,23 @@ use crate::cluster::{Role, get_cluster, token};
 use crate::output;
 use crate::target::Target;
 
-/// Time for a join, which takes one or two round trips and, for a manager, a snapshot.
+/// Timeout for a join, which takes one or two round trips plus a snapshot transfer for a manager.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time from the last join until all nodes are ready.
+/// Timeout for all nodes to become ready after the last join.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time after which the user is told for whom the command waits.
+/// Delay before the pending nodes are reported.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A host that becomes a node.
+/// Lab host that joins the cluster.
 pub struct Member {
-    /// Its name and hostname.
+    /// Host name.
     pub name: String,
-    /// Its address on the lab's network.
+    /// Address on the lab network.
     pub address: String,
-    /// Whether it becomes a manager.
+    /// Whether the host joins as a manager.
     pub manager: bool,
-    /// Its control socket, in the form of `SWARM_HOST`.
+    /// Control socket, in `SWARM_HOST` format.
     pub socket: String,
 }
 
@@ -48,7 +48,7 @@ pub async fn format(members: &[Member]) -> Result<()> {
         Some(seed) => seed,
         None => init(members, &clients).await?,
     };
-    let seed = clients.get(seed).context("there is no manager")?;
+    let seed = clients.get(seed).context("no manager available")?;
     let cluster = get_cluster(seed).await?;
     let addr = seed.info().await?.addr;
     let join = |member: &'_ Member| -> Result<JoinRequest> {
@@ -61,7 +61,7 @@ pub async fn format(members: &[Member]) -> Result<()> {
         })
     };
     let pairs = || members.iter().zip(&clients);
-    // Managers join one after the other, because each changes the quorum.
+    // Managers join sequentially, because each join changes the quorum.
     for (member, client) in pairs().filter(|(m, _)| m.manager) {
         join_member(member, client, join(member)?).await?;
     }
@@ -74,7 +74,7 @@ pub async fn format(members: &[Member]) -> Result<()> {
     wait_until_ready(seed, members).await
 }
 
-/// The first member that already serves a cluster. Members that are starting are waited for.
+/// Returns the index of the first member that serves a cluster, waiting for managers that are still starting.
 async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -90,7 +90,7 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
             return Ok(None);
         }
         if Instant::now() >= deadline {
-            bail!("the managers of this lab do not serve their cluster: see 'swarmctl lab ls'");
+            bail!("the lab's managers did not become ready: see 'swarmctl lab ls'");
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -104,16 +104,15 @@ async fn init(members: &[Member], clients: &[Client]) -> Result<usize> {
     let deadline = Instant::now() + READY_TIMEOUT;
     while !client.info().await?.control_available {
         if Instant::now() >= deadline {
-            bail!("{}: the first manager does not serve its cluster", member.name);
+            bail!("{}: the first manager did not become ready", member.name);
         }
         sleep(POLL_INTERVAL).await;
     }
-    output::diagnostic(format_args!("{} made the cluster", member.name));
+    output::diagnostic(format_args!("{} initialized the cluster", member.name));
     Ok(index)
 }
 
-/// Joins the member unless it has joined already. If the cluster does not answer in time, the machine is busy, and the
-/// member tries again.
+/// Joins the member unless it has already joined. Retries while the cluster is unavailable, which happens on a busy machine.
 async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> Result<()> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     while client.info().await?.state() == LocalState::Inactive {
@@ -129,7 +128,7 @@ async fn join_member(member: &Member, client: &Client, request: JoinRequest) -> 
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        // One that was let in goes on in the background, and is waited for with the others.
+        // An admitted node finishes joining in the background; `wait_until_ready` waits for it.
         if result.is_err() && client.info().await?.state() != LocalState::Inactive {
             output::diagnostic(format_args!("{} is joining", member.name));
             break;
@@ -163,7 +162,7 @@ async fn wait_until_ready(seed: &Client, members: &[Member]) -> Result<()> {
         }
         if !reported && start.elapsed() >= REPORT_DELAY {
             output::diagnostic(format_args!(
-                "waiting until they are ready: {}",
+                "waiting for nodes to become ready: {}",
                 missing.join(", ")
             ));
             reported = true;

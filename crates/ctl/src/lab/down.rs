@@ -6,7 +6,7 @@ use swarm_lab::Labs;
 
 use super::{NameFlag, blocking, print_step};
 
-/// Flags of `lab down`.
+/// Options for `lab down`.
 #[derive(Args, Debug)]
 pub struct DownFlags {
     #[command(flatten)]

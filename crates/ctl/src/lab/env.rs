@@ -6,18 +6,18 @@ use clap::Args;
 use super::NameFlag;
 use crate::output;
 
-/// Flags of `lab env`.
+/// Options for `lab env`.
 #[derive(Args, Debug)]
 pub struct EnvFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Host
+    /// Host name
     #[arg(value_name = "NODE")]
     node: String,
 }
 
 impl EnvFlags {
-    /// Prints a command for a shell to evaluate.
+    /// Prints an `export` command for the shell to evaluate.
     pub async fn run(self) -> Result<()> {
         let node = self.node;
         let host = self.lab.with_lab(move |lab| Ok(lab.env(&node)?)).await?;

@@ -8,32 +8,33 @@ use clap::Args;
 use super::NameFlag;
 use crate::error::SilentExit;
 
-/// Shells add this to the number of the signal that ended a process.
+/// Offset that shells add to a signal number to form the exit code.
 const SIGNAL_EXIT_BASE: i32 = 128;
 
-/// Flags of `lab exec`.
+/// Options for `lab exec`.
 #[derive(Args, Debug)]
 pub struct ExecFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Host
+    /// Host name
     #[arg(value_name = "NODE")]
     node: String,
-    /// Command and its arguments
+    /// Command to run, with its arguments
     #[arg(value_name = "COMMAND", required = true, last = true)]
     command: Vec<String>,
 }
 
 impl ExecFlags {
-    /// Runs the command on the host and ends with its exit code.
+    /// Runs the command on the host and propagates its exit code.
     pub async fn run(self) -> Result<()> {
         let (node, command) = (self.node, self.command);
         let status = self
             .lab
             .with_lab(move |lab| {
-                let (executable, arguments) = command.split_first().context("no command")?;
+                let (executable, arguments) =
+                    command.split_first().context("a command is required")?;
                 let mut child = lab.command(&node, executable)?;
-                let context = || format!("cannot run {executable} on {node}");
+                let context = || format!("failed to run {executable} on {node}");
                 child.args(arguments).status().with_context(context)
             })
             .await?;

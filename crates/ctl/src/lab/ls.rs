@@ -18,10 +18,10 @@ const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),
 ];
 
-/// Flags of `lab ls`.
+/// Options for `lab ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only the lab of this name
+    /// Only list the hosts of this lab
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists the hosts of all labs, or of one.
+    /// Lists the hosts of all labs or of the specified lab.
     pub async fn run(self) -> Result<()> {
         let selected = self.name;
         let rows = blocking(move || {
@@ -43,7 +43,7 @@ impl LsFlags {
             for name in names {
                 match labs.open(&name).and_then(|lab| lab.status()) {
                     Ok(hosts) => rows.extend(hosts.iter().map(|host| row(&name, host))),
-                    // A broken lab must not hide the others.
+                    // A broken lab must not prevent listing the remaining labs.
                     Err(error) if has_multiple => {
                         output::diagnostic(format_args!("{name}: {error}"))
                     }

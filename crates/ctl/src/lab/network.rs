@@ -5,36 +5,36 @@ use clap::Args;
 
 use super::NameFlag;
 
-/// Flags of `lab cut`.
+/// Options for `lab cut`.
 #[derive(Args, Debug)]
 pub struct CutFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Hosts
+    /// Hosts to disconnect
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
 
 impl CutFlags {
-    /// Pulls the cables.
+    /// Disconnects the hosts from the network.
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
         self.lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.cut(node))?)).await
     }
 }
 
-/// Flags of `lab heal`.
+/// Options for `lab heal`.
 #[derive(Args, Debug)]
 pub struct HealFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Hosts; all, and the end of a partition, if none is given
+    /// Hosts to reconnect (default: reconnect all and remove any partition)
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
 
 impl HealFlags {
-    /// Puts the cables back.
+    /// Reconnects the hosts to the network.
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
         self.lab
@@ -49,18 +49,18 @@ impl HealFlags {
     }
 }
 
-/// Flags of `lab partition`.
+/// Options for `lab partition`.
 #[derive(Args, Debug)]
 pub struct PartitionFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Hosts of one group, as m1,m2; hosts in no group form a further one
+    /// Comma-separated group of hosts (e.g., m1,m2); unlisted hosts form an additional group
     #[arg(value_name = "NODE,NODE", required = true)]
     groups: Vec<String>,
 }
 
 impl PartitionFlags {
-    /// Splits the network.
+    /// Partitions the network.
     pub async fn run(self) -> Result<()> {
         let groups: Vec<Vec<String>> = self.groups.iter().map(|group| parse_group(group)).collect();
         self.lab.with_lab(move |lab| Ok(lab.partition(&groups)?)).await

@@ -1,4 +1,4 @@
-//! `swarmctl lab kill`, `stop` and `start`: they end and start the daemons of hosts, and leave the containers alone.
+//! `swarmctl lab kill`, `stop` and `start`: control the daemons on lab hosts without affecting containers.
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use clap::Args;
 
 use super::NameFlag;
 
-/// Time for a daemon to answer after its start, which includes reading a large store.
+/// Timeout for a started daemon to respond, including the time to load a large store.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Flags of `lab kill`.
+/// Options for `lab kill`.
 #[derive(Args, Debug)]
 pub struct KillFlags {
     #[command(flatten)]
     hosts: HostFlags,
 }
 
-/// Flags of `lab stop`.
+/// Options for `lab stop`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
     #[command(flatten)]
     hosts: HostFlags,
 }
 
-/// Flags of `lab start`.
+/// Options for `lab start`.
 #[derive(Args, Debug)]
 pub struct StartFlags {
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub struct StartFlags {
 struct HostFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Hosts
+    /// Host names
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
@@ -49,7 +49,7 @@ impl KillFlags {
 }
 
 impl StopFlags {
-    /// Sends SIGTERM to the daemons and waits until they have ended.
+    /// Sends SIGTERM to the daemons and waits for them to exit.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
         lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.stop(node))?)).await
@@ -57,7 +57,7 @@ impl StopFlags {
 }
 
 impl StartFlags {
-    /// Starts the daemons and waits until they answer.
+    /// Starts the daemons and waits until they are ready.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
         lab.with_lab(move |lab| {

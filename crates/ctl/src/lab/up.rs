@@ -11,33 +11,33 @@ use super::cluster::{self, Member};
 use super::{NameFlag, blocking, print_step};
 use crate::output;
 
-/// Time for a daemon to open its socket: milliseconds, or seconds on a busy machine.
+/// Timeout for a daemon to open its socket, which can take seconds on a busy machine.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Flags of `lab up`.
+/// Options for `lab up`.
 #[derive(Args, Debug)]
 pub struct UpFlags {
-    /// Hosts that are managers: m1, m2, …
+    /// Number of managers (named m1, m2, ...)
     #[arg(long, value_name = "N", default_value_t = 1)]
     managers: u8,
-    /// Hosts that are workers: w1, w2, …
+    /// Number of workers (named w1, w2, ...)
     #[arg(long, value_name = "N", default_value_t = 0)]
     workers: u8,
     #[command(flatten)]
     lab: NameFlag,
-    /// Daemon that the hosts run (the one next to swarmctl)
+    /// Path to the daemon binary (default: swarmd next to swarmctl)
     #[arg(long, value_name = "PATH")]
     swarmd: Option<PathBuf>,
-    /// Only bring the hosts up; make no cluster of them
+    /// Start the hosts without forming a cluster
     #[arg(long)]
     no_cluster: bool,
 }
 
 impl UpFlags {
-    /// Starts the hosts and makes a cluster of them. Steps that are done already are skipped.
+    /// Starts the hosts and forms a cluster, skipping steps that are already complete.
     pub async fn run(self) -> Result<()> {
         if self.managers == 0 && !self.no_cluster {
-            bail!("--managers must be at least 1: a cluster needs a manager");
+            bail!("--managers must be at least 1 to form a cluster");
         }
         let options = LabOptions {
             name: self.lab.name.clone(),
@@ -48,7 +48,7 @@ impl UpFlags {
         };
         let lab = blocking(move || Ok(Labs::default().create(&options, &print_step)?)).await?;
         let lock_lab = lab.clone();
-        // This lock is held to the end, because two commands must not form the same cluster.
+        // Hold the lock until the command returns, so that two commands cannot form the same cluster concurrently.
         let _lock = blocking(move || Ok(lock_lab.lock_formation(&print_step)?)).await?;
         let wait_lab = lab.clone();
         blocking(move || {
@@ -78,20 +78,20 @@ impl UpFlags {
         let first = if self.managers > 0 { "m1" } else { "w1" };
         let (managers, workers) = (self.managers, self.workers);
         output::line(format_args!("lab {lab} is up: {managers} managers, {workers} workers"))?;
-        output::line(format_args!("  use it:    eval \"$(swarmctl lab env{name} {first})\""))?;
-        output::line("  look:      swarmctl node ls")?;
-        Ok(output::line(format_args!("  remove it: swarmctl lab down{name}"))?)
+        output::line(format_args!("  connect:    eval \"$(swarmctl lab env{name} {first})\""))?;
+        output::line("  list nodes: swarmctl node ls")?;
+        Ok(output::line(format_args!("  remove:     swarmctl lab down{name}"))?)
     }
 }
 
-/// The absolute path of the daemon.
+/// Returns the absolute path of the daemon binary.
 fn daemon_path(explicit: Option<&Path>) -> Result<PathBuf> {
     let path = match explicit {
         Some(path) => path.to_owned(),
         None => std::env::current_exe()?.with_file_name("swarmd"),
     };
     if !path.is_file() {
-        bail!("there is no swarmd at {}: build it, or name it with --swarmd", path.display());
+        bail!("swarmd not found at {}: build it or specify its path with --swarmd", path.display());
     }
-    path.canonicalize().with_context(|| format!("cannot find {}", path.display()))
+    path.canonicalize().with_context(|| format!("failed to resolve {}", path.display()))
 }

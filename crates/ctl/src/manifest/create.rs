@@ -11,22 +11,22 @@ use crate::engine::json_progress::ProgressOutput;
 use crate::engine::{Engine, has_status, path};
 use crate::{image, output};
 
-/// Flags of `manifest create`.
+/// Options for `manifest create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Add the images to those that the list has
+    /// Amend an existing manifest list
     #[arg(short, long)]
     amend: bool,
-    /// Name of the list
+    /// Name of the manifest list
     #[arg(value_name = "LIST")]
     list: String,
-    /// Images, one for each platform; those that are not here are pulled
+    /// Images to include, one per platform (pulled if missing)
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
 }
 
 impl CreateFlags {
-    /// Makes the list.
+    /// Creates the manifest list.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = Engine::new(client, None);
         for image in &self.images {

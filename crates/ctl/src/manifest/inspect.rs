@@ -10,23 +10,24 @@ use crate::inspect::{FormatFlags, InspectFormat};
 use crate::output_format::OutputFormat;
 use crate::{output, registry_auth};
 
-/// Flags of `manifest inspect`.
+/// Options for `manifest inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// List or image
+    /// Name of a manifest list or image
     #[arg(value_name = "NAME")]
     name: String,
 }
 
 impl InspectFlags {
-    /// Shows the document.
+    /// Prints the manifest.
     pub async fn run(self, client: &Client) -> Result<()> {
         let auth = registry_auth::try_auth_for(&self.name).await;
         let request = GetManifestRequest { reference: self.name, auth };
         let document = local_response(client.images().get_manifest(request).await)?.document;
-        let document: Value = serde_json::from_slice(&document).context("it is no JSON")?;
+        let document: Value =
+            serde_json::from_slice(&document).context("invalid JSON in manifest")?;
         let format = self.format.parse()?.unwrap_or(InspectFormat::Document(OutputFormat::Json));
         Ok(output::raw(format.render(&document)?.as_bytes())?)
     }

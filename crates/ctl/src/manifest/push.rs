@@ -10,22 +10,22 @@ use crate::engine::json_progress::ProgressOutput;
 use crate::engine::{Engine, path};
 use crate::image;
 
-/// Flags of `manifest push`.
+/// Options for `manifest push`.
 #[derive(Args, Debug)]
 pub struct PushFlags {
-    /// Remove the list here when it is there
+    /// Remove the local manifest list after the push
     #[arg(short, long)]
     purge: bool,
-    /// Name of the list, which begins with the host of the registry
+    /// Name of the manifest list, including the registry host
     #[arg(value_name = "LIST")]
     list: String,
 }
 
 impl PushFlags {
-    /// Has the node push the list and all of its images.
+    /// Pushes the manifest list and all its images from the node.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = Engine::new(client, None);
-        // The name in full always has a tag.
+        // Normalize the reference, so that it always has a tag.
         let name = ImageRef::parse(&self.list)?.to_string();
         image::push(&engine, &name, ProgressOutput::Stdout).await?;
         if self.purge {

@@ -9,31 +9,31 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, call};
 
-/// Longest wait. A node needs milliseconds, or longer if the network does not come up.
+/// Timeout for the node to apply the change. This takes milliseconds unless network setup fails.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
-/// Pause between two checks of the task.
+/// Interval between task status checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Arguments of `network connect`.
+/// Options for `network connect`.
 #[derive(Args, Debug)]
 pub struct ConnectFlags {
-    /// A further name for the task in this network
+    /// Add a network-scoped alias for the task
     #[arg(long = "alias", value_name = "NAME")]
     aliases: Vec<String>,
-    /// An attachable network
+    /// Name or ID of an attachable network
     #[arg(value_name = "NETWORK")]
     network: String,
-    /// Its name, as web.1, or its id; service ps shows both
+    /// Name (e.g., web.1) or ID of the task, as listed by 'service ps'
     #[arg(value_name = "TASK")]
     task: String,
 }
 
 impl ConnectFlags {
-    /// Connects the task, and returns when it can use the network.
+    /// Connects the task and waits until the network is usable.
     pub async fn run(self, client: &Client) -> Result<()> {
         let Self { aliases, network, task } = self;
         let response = call!(client, connect_task, ConnectTaskRequest { network, task, aliases })?;
-        let task = response.task.context("the task is gone")?;
+        let task = response.task.context("task no longer exists")?;
         let id = response.network_id;
         let is_connected =
             |task: &Task| task.status.as_ref().is_some_and(|s| s.connected_networks.contains(&id));
@@ -41,7 +41,7 @@ impl ConnectFlags {
     }
 }
 
-/// Waits until `done` accepts the task. Fails if the task ends first.
+/// Polls the task until `is_done` returns `true`. Fails if the task terminates or the timeout expires.
 pub async fn wait_for_task(
     client: &Client,
     task: &Task,
@@ -51,17 +51,18 @@ pub async fn wait_for_task(
     loop {
         let response = call!(client, get_task, GetTaskRequest { task: task.id.clone() })?;
         let current =
-            response.task.with_context(|| format!("task {} is gone", task.slot_name()))?;
+            response.task.with_context(|| format!("task {} no longer exists", task.slot_name()))?;
         if is_done(&current) {
             return Ok(());
         }
         let status = current.status.clone().unwrap_or_default();
         if current.is_terminal() {
-            bail!("task {} has ended: {}", current.slot_name(), status.message);
+            bail!("task {} has terminated: {}", current.slot_name(), status.message);
         }
         if Instant::now() > deadline {
             bail!(
-                "task {}: its node has not done it within {APPLY_TIMEOUT:?}, and goes on trying: {}",
+                "task {}: the node did not apply the change within {APPLY_TIMEOUT:?} and is \
+                 still retrying: {}",
                 current.slot_name(),
                 status.message
             );

@@ -10,46 +10,46 @@ use crate::error::reject_unsupported;
 use crate::{labels, output};
 
 const OVERLAY: &str = "overlay";
-/// Explains what replaces Docker's configurations, of which each node has one.
-const CONFIG_UNSUPPORTED: &str = "not needed: every node makes a bridge or macvlan network from what \
-                         'network create' says of it, and no address is given twice";
+/// Error text for Docker's per-node network configuration flags.
+const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and macvlan networks \
+ from the 'network create' \
+     options, and addresses are unique across nodes";
 
-/// Flags of `network create`.
+/// Options for `network create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// "overlay" (one network over all nodes), "bridge" (every node has its own) or "macvlan" (the
-    /// network that the hosts' link --opt parent=LINK is in)
+    /// Driver to manage the network: "overlay" (spans all nodes), "bridge" (local to each node) or "macvlan" (uses the
+    /// host interface from --opt parent=LINK)
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
-    /// Option of the driver, such as mtu=1400; encrypted=false trusts whoever is on the wire between
-    /// the nodes; repeatable
+    /// Set a driver-specific option (e.g., mtu=1400; encrypted=false disables encryption between nodes; repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Label; repeatable
+    /// Set a network label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// No way out of the network
+    /// Restrict external access to the network
     #[arg(long)]
     internal: bool,
-    /// Let single tasks in, while they run: network connect
+    /// Allow attaching running tasks with 'network connect'
     #[arg(long)]
     attachable: bool,
-    /// Make it the network of published ports
+    /// Create the routing-mesh network for published ports
     #[arg(long)]
     ingress: bool,
-    /// Also use IPv6, with a subnet of the cluster's own unless --subnet names one
+    /// Enable IPv6, with an automatically allocated subnet unless --subnet specifies one
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     ipv6: Option<bool>,
-    /// Subnet, as CIDR; repeatable, the first one has the gateway
+    /// Subnet in CIDR format (repeatable; the first subnet contains the gateway)
     #[arg(long, value_name = "CIDR")]
     subnet: Vec<String>,
-    /// Part of a subnet that addresses are taken from; repeatable
+    /// Allocate addresses from a sub-range of a subnet (repeatable)
     #[arg(long, value_name = "CIDR")]
     ip_range: Vec<String>,
-    /// Gateway of a subnet; repeatable
+    /// Gateway for a subnet (repeatable)
     #[arg(long, value_name = "IP")]
     gateway: Vec<String>,
-    /// Address of a subnet that is given to nobody; repeatable
+    /// Reserve an auxiliary address in a subnet (repeatable)
     #[arg(long, value_name = "NAME=IP")]
     aux_address: Vec<String>,
     #[arg(long, hide = true)]
@@ -65,7 +65,7 @@ pub struct CreateFlags {
     ipam_driver: Option<String>,
     #[arg(long, hide = true)]
     ipam_opt: Vec<String>,
-    /// Name
+    /// Network name
     #[arg(value_name = "NETWORK")]
     name: String,
 }
@@ -87,14 +87,14 @@ impl CreateFlags {
         reject_unsupported("--ipam-opt", !self.ipam_opt.is_empty())?;
         if let Some(scope) = self.scope.as_ref().filter(|scope| *scope != "swarm") {
             bail!(
-                "--scope {scope}: services use networks, and those may run on any node: only \
-                 networks of scope swarm can be made"
+                "--scope {scope} is not supported: networks must have swarm scope, because \
+                 services can run on any node"
             );
         }
         Ok(())
     }
 
-    /// The spec that the flags describe.
+    /// Builds the network spec from the flags.
     fn spec(&self) -> Result<NetworkSpec> {
         self.validate()?;
         swarm_api::name::validate_network(&self.name)?;
@@ -113,7 +113,7 @@ impl CreateFlags {
         })
     }
 
-    /// The IPAM settings. Ranges, gateways and reserved addresses belong to the subnet that contains them.
+    /// Builds the IPAM configuration, assigning ranges, gateways and reserved addresses to the subnet that contains them.
     fn ipam(&self) -> Result<Vec<IpamConfig>> {
         let extra = self.ip_range.len() + self.gateway.len() + self.aux_address.len();
         if extra > 0 && self.subnet.is_empty() {
@@ -121,8 +121,9 @@ impl CreateFlags {
         }
         let mut subnets = Vec::new();
         for subnet in &self.subnet {
-            let net: IpNet =
-                subnet.parse().map_err(|_| anyhow!("subnet \"{subnet}\" is not a CIDR"))?;
+            let net: IpNet = subnet
+                .parse()
+                .map_err(|_| anyhow!("invalid subnet \"{subnet}\": expected CIDR notation"))?;
             subnets.push((net, IpamConfig { subnet: subnet.clone(), ..IpamConfig::default() }));
         }
         for range in &self.ip_range {
@@ -140,7 +141,7 @@ impl CreateFlags {
         Ok(subnets.into_iter().map(|(_, config)| config).collect())
     }
 
-    /// Makes the network and shows its id.
+    /// Creates the network and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = CreateNetworkRequest { spec: Some(self.spec()?) };
         let response = call!(client, create_network, request)?;

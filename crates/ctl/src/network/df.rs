@@ -1,4 +1,4 @@
-//! `swarmctl network df`: shows used and free addresses, and how many a change would need.
+//! `swarmctl network df`: shows used and free addresses, and the addresses required to scale a service.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -20,15 +20,15 @@ const COLUMNS: &[Column] = &[
     ("FREE", "Free"),
 ];
 
-/// Flags of `network df`.
+/// Options for `network df`.
 #[derive(Args, Debug, Default)]
 pub struct DfFlags {
-    /// What it would take to scale a service
+    /// Estimate the addresses required to scale a service
     #[arg(long, value_name = "SERVICE=REPLICAS")]
     scale: Option<String>,
     #[command(flatten)]
     table: TableFlags,
-    /// Networks; all if none is named
+    /// Networks to show (default: all)
     #[arg(value_name = "NETWORK")]
     networks: Vec<String>,
 }
@@ -39,7 +39,7 @@ impl DfFlags {
         let Some(scale) = &self.scale else {
             return Ok(GetAddressUsageRequest { networks, ..Default::default() });
         };
-        let invalid = || format!("invalid --scale \"{scale}\": use SERVICE=REPLICAS");
+        let invalid = || format!("invalid --scale \"{scale}\": expected SERVICE=REPLICAS");
         let (service, replicas) = scale.split_once('=').with_context(invalid)?;
         let replicas = replicas.parse().with_context(invalid)?;
         if service.is_empty() {
@@ -48,7 +48,7 @@ impl DfFlags {
         Ok(GetAddressUsageRequest { networks, service: service.to_owned(), replicas })
     }
 
-    /// Shows networks, pools, and how many addresses the change would need.
+    /// Prints the usage of networks and pools, and the estimate for `--scale`.
     pub async fn run(self, client: &Client) -> Result<()> {
         let usage = call!(client, get_address_usage, self.request()?)?;
         let rows = usage.networks.iter().map(row).collect();
@@ -81,7 +81,7 @@ fn row(usage: &NetworkUsage) -> Value {
 }
 
 fn pools(pools: &[PoolUsage]) -> String {
-    let mut lines = vec!["\nPOOL\tEACH\tSUBNETS\tUSED\tFREE".to_owned()];
+    let mut lines = vec!["\nPOOL\tPREFIX\tSUBNETS\tUSED\tFREE".to_owned()];
     lines.extend(pools.iter().map(|p| {
         let used = p.subnets.saturating_sub(p.free);
         format!("{}\t/{}\t{}\t{used}\t{}", p.pool, p.prefix_length, p.subnets, p.free)
@@ -89,28 +89,33 @@ fn pools(pools: &[PoolUsage]) -> String {
     table::align(&lines)
 }
 
-/// Explains whether the change is possible, one line per network.
+/// Formats the `--scale` estimate, with one line per affected network.
 fn estimate(scale: &str, usage: &GetAddressUsageResponse) -> String {
     let affected = usage.networks.iter().filter(|n| n.additional_tasks > 0);
     let lines: Vec<String> = affected.map(|n| network_estimate(scale, n)).collect();
-    if lines.is_empty() { format!("{scale} takes no more addresses") } else { lines.join("\n") }
+    if lines.is_empty() {
+        format!("{scale} requires no additional addresses")
+    } else {
+        lines.join("\n")
+    }
 }
 
 fn network_estimate(scale: &str, network: &NetworkUsage) -> String {
     let NetworkUsage { name, additional_tasks, additional_nodes, free, auto_expand, .. } = network;
     let required = additional_tasks + additional_nodes;
     let outcome = match required.checked_sub(*free) {
-        None | Some(0) => format!("{} stay free", free - required),
+        None | Some(0) => format!("{} would remain", free - required),
         Some(shortfall) if *auto_expand => {
-            format!("{shortfall} too few: it gets another subnet by itself")
+            format!("{shortfall} short: another subnet will be added automatically")
         }
         Some(shortfall) => format!(
-            "{shortfall} too few: grow it with 'swarmctl network update --add-subnet CIDR {name}'"
+            "{shortfall} short: add a subnet with 'swarmctl network update --add-subnet CIDR \
+             {name}'"
         ),
     };
     format!(
-        "{scale} takes up to {required} addresses of network {name} ({additional_tasks} for tasks, up to \
-         {additional_nodes} for nodes): {free} are free, {outcome}"
+        "{scale} requires up to {required} addresses in network {name} ({additional_tasks} for \
+         tasks, up to {additional_nodes} for nodes): {free} free, {outcome}"
     )
 }
 
@@ -128,19 +133,19 @@ mod tests {
             ..NetworkUsage::default()
         };
         let message = network_estimate("web=10", &network);
-        assert!(message.contains("up to 8 addresses of network app"), "{message}");
-        assert!(message.contains("3 are free, 5 too few: grow it with"), "{message}");
+        assert!(message.contains("up to 8 addresses in network app"), "{message}");
+        assert!(message.contains("3 free, 5 short: add a subnet with"), "{message}");
         let expanding = NetworkUsage { auto_expand: true, ..network.clone() };
         assert!(
             network_estimate("web=10", &expanding)
-                .ends_with("5 too few: it gets another subnet by itself")
+                .ends_with("5 short: another subnet will be added automatically")
         );
         assert!(
             network_estimate("web=10", &NetworkUsage { free: 8, ..network })
-                .ends_with("0 stay free")
+                .ends_with("0 would remain")
         );
         let empty = GetAddressUsageResponse::default();
-        assert_eq!(estimate("web=1", &empty), "web=1 takes no more addresses");
+        assert_eq!(estimate("web=1", &empty), "web=1 requires no additional addresses");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Finds the networks that services or connected tasks use, for commands on unused networks. The managers themselves refuse
-//! to remove a network that is used.
+//! Finds the networks used by services or connected tasks, for commands that select unused networks. The managers
+//! independently reject the removal of a network in use.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use swarm_api::{ListServicesRequest, ListTasksRequest, Service};
 
 use crate::client::{Client, call};
 
-/// Ids of the networks that a service or task uses.
+/// Returns the IDs of networks used by a service or task.
 pub async fn network_ids(client: &Client) -> Result<BTreeSet<String>> {
     let services = call!(client, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;

@@ -12,21 +12,21 @@ use super::verify::diagnose;
 use crate::client::{Client, call};
 use crate::inspect::{self, FormatFlags};
 
-/// Flags of `network inspect`.
+/// Options for `network inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Also show the nodes, services and tasks that are in it
+    /// Include the attached nodes, services and tasks
     #[arg(short, long)]
     verbose: bool,
-    /// Networks
+    /// Networks to inspect
     #[arg(value_name = "NETWORK", required = true)]
     networks: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the networks.
+    /// Prints the networks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut networks, mut errors) = (Vec::new(), Vec::new());
         for network in self.networks {

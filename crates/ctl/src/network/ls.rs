@@ -27,13 +27,13 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("type", &["custom", "builtin"]),
 ]);
 
-/// Flags of `network ls`.
+/// Options for `network ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only networks with this; repeatable
+    /// Filter output based on conditions provided (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Show ids in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
     #[command(flatten)]

@@ -16,13 +16,13 @@ use crate::filter::{Filter, FilterSet};
 use crate::natural_sort::natural_cmp;
 use crate::{filter, input, output};
 
-/// Flags of `network prune`.
+/// Options for `network prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Only networks with this; repeatable
+    /// Provide filter values (e.g., until=24h, repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
 }

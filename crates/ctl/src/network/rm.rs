@@ -8,13 +8,13 @@ use crate::client::{Client, call};
 use crate::error::{is_not_found, join_errors};
 use crate::{input, output};
 
-/// Arguments of `network rm`.
+/// Options for `network rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Do not ask before the ingress network goes, and be content if a network is not there
+    /// Do not prompt before removing the ingress network, and ignore missing networks
     #[arg(short, long)]
     force: bool,
-    /// Networks
+    /// Networks to remove
     #[arg(value_name = "NETWORK", required = true)]
     networks: Vec<String>,
 }
@@ -25,8 +25,9 @@ impl RmFlags {
         let mut errors = Vec::new();
         for network in self.networks {
             if !self.force && is_ingress(client, &network).await {
-                let warning = "removing the ingress network unpublishes all ports of services: be \
-                                sure that no node needs it";
+                let warning = "WARNING! Removing the ingress network unpublishes all service \
+                 ports; make \
+                     sure that no node requires it";
                 if !input::confirm(warning).await? {
                     continue;
                 }
@@ -41,7 +42,7 @@ impl RmFlags {
     }
 }
 
-/// Whether it is the ingress network. If it cannot be read, the removal reports the error.
+/// Returns whether `network` is the ingress network. Lookup errors are left for the removal to report.
 async fn is_ingress(client: &Client, network: &str) -> bool {
     let request = GetNetworkRequest { network: network.to_owned() };
     let response = call!(client, get_network, request);

@@ -9,22 +9,22 @@ use crate::client::{Client, call};
 use crate::retry::Retry;
 use crate::{labels, output};
 
-/// Flags of `network update`.
+/// Options for `network update`.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
-    /// A larger subnet that contains one of the network's; its addresses stay as they are; repeatable
+    /// Expand a subnet to a larger one that contains it, preserving assigned addresses (repeatable)
     #[arg(long, value_name = "CIDR")]
     subnet: Vec<Ipv4Net>,
-    /// One subnet more; repeatable
+    /// Add a subnet (repeatable)
     #[arg(long, value_name = "CIDR")]
     add_subnet: Vec<Ipv4Net>,
-    /// Add or change a label; repeatable
+    /// Add or update a label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
-    /// Remove a label; repeatable
+    /// Remove a label (repeatable)
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Network
+    /// Name or ID of the network
     #[arg(value_name = "NETWORK")]
     network: String,
 }
@@ -35,7 +35,7 @@ impl UpdateFlags {
         labels + self.subnet.len() + self.add_subnet.len() > 0
     }
 
-    /// The new spec.
+    /// Returns the network's spec with the changes applied.
     fn updated_spec(&self, network: &Network) -> Result<NetworkSpec> {
         let mut spec = network.spec.clone().context("the network has no spec")?;
         let annotations = spec.annotations.get_or_insert_default();
@@ -60,11 +60,12 @@ impl UpdateFlags {
         Ok(spec)
     }
 
-    /// Changes the network.
+    /// Updates the network, retrying on conflicts.
     pub async fn run(self, client: &Client) -> Result<()> {
         if !self.has_changes() {
             bail!(
-                "nothing to update: give at least one flag (see 'swarmctl network update --help')"
+                "no changes specified: at least one flag is required (see 'swarmctl network \
+                 update --help')"
             );
         }
         let mut retry = Retry::new();
@@ -91,7 +92,7 @@ impl UpdateFlags {
     }
 }
 
-/// The present IPAM settings. A network whose subnets were chosen by the cluster keeps them.
+/// Returns the current IPAM configuration, including automatically allocated subnets so that they are preserved.
 fn current_ipam(network: &Network, configured: Vec<IpamConfig>) -> Vec<IpamConfig> {
     if !network.configured_subnets().is_empty() || network.subnet.is_empty() {
         return configured;
@@ -103,7 +104,7 @@ fn current_ipam(network: &Network, configured: Vec<IpamConfig>) -> Vec<IpamConfi
     std::iter::once(first).chain(extra).chain(configured).collect()
 }
 
-/// Replaces the subnet that `wanted` contains.
+/// Replaces the existing subnet that `larger` contains.
 fn expand_subnet(ipam: &mut [IpamConfig], larger: Ipv4Net) -> Result<()> {
     let is_contained = |config: &&mut IpamConfig| {
         config.subnet.parse::<Ipv4Net>().is_ok_and(|subnet| larger.contains(&subnet))
@@ -115,8 +116,7 @@ fn expand_subnet(ipam: &mut [IpamConfig], larger: Ipv4Net) -> Result<()> {
     let existing: Vec<&str> = ipam.iter().map(|c| c.subnet.as_str()).collect();
     let existing = existing.iter().filter(|text| matches!(text.parse(), Ok(IpNet::V4(_))));
     bail!(
-        "subnet {larger} contains none of the network's subnets ({}): to have it as well, use \
-         --add-subnet",
+        "subnet {larger} contains none of the network's subnets ({}): use --add-subnet to add it",
         existing.copied().collect::<Vec<_>>().join(", ")
     )
 }

@@ -1,4 +1,4 @@
-//! `swarmctl network verify`: every node tests its paths to the others, and violated guarantees are errors.
+//! `swarmctl network verify`: probes the paths between all nodes and fails if a network guarantee is violated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,18 +28,18 @@ const COLUMNS: &[Column] = &[
     ("LARGEST PACKET", "Packet"),
 ];
 
-/// Flags of `network verify`.
+/// Options for `network verify`.
 #[derive(Args, Debug)]
 pub struct VerifyFlags {
     #[command(flatten)]
     table: TableFlags,
-    /// Networks; all if none is named
+    /// Networks to verify (default: all)
     #[arg(value_name = "NETWORK")]
     networks: Vec<String>,
 }
 
 impl VerifyFlags {
-    /// Shows the results, and fails with everything that is wrong.
+    /// Prints the probe results and returns all violations as an error.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = diagnose(client, self.networks, true).await?;
         let names = Names::fetch(client).await?;
@@ -48,9 +48,12 @@ impl VerifyFlags {
             evaluate(diagnosis, &names, &mut rows, &mut errors);
         }
         if rows.is_empty() && errors.is_empty() {
-            diagnostic("nothing to verify: no network asked for has tasks on two nodes or more");
+            diagnostic(
+                "no networks to verify: none of the selected networks has tasks on two or more \
+                 nodes",
+            );
         }
-        // Nodes answer in the order of their ids, but users look for names.
+        // Results are ordered by node ID; sort by name for readability.
         let sort_key = |row: &Value| ["Network", "From", "To"].map(|key| row[key].to_string());
         rows.sort_by_cached_key(sort_key);
         Listing { columns: COLUMNS, rows, key: "Network" }.print(&self.table.into())?;
@@ -58,7 +61,7 @@ impl VerifyFlags {
     }
 }
 
-/// The results of the networks' nodes: new ones, or the last known.
+/// Returns each node's probe results for the networks: new results if `refresh` is set, or else the most recent.
 pub async fn diagnose(
     client: &Client,
     networks: Vec<String>,
@@ -71,7 +74,7 @@ pub async fn diagnose(
     }
 }
 
-/// Names by id.
+/// Lookup tables for network names and hostnames by ID.
 struct Names {
     networks: BTreeMap<String, Network>,
     hosts: BTreeMap<String, String>,
@@ -93,7 +96,7 @@ impl Names {
     }
 }
 
-/// Adds the rows of one node's results, and its problems.
+/// Appends the rows and errors for one node's probe results.
 fn evaluate(
     diagnosis: &NetworkDiagnosis,
     names: &Names,
@@ -105,8 +108,7 @@ fn evaluate(
     let encrypted = network.is_none_or(Network::is_encrypted);
     let from = names.host(&diagnosis.node_id);
     let Some(probe) = &diagnosis.probe_result else {
-        return errors
-            .push(anyhow!("network {name}: {from} has tried nothing: {}", diagnosis.error));
+        return errors.push(anyhow!("network {name}: {from} ran no probes: {}", diagnosis.error));
     };
     for path in &probe.paths {
         let to = names.host(&path.node_id);
@@ -115,7 +117,7 @@ fn evaluate(
         errors.extend(
             violations
                 .iter()
-                .map(|violation| anyhow!("network {name}: from {from} to {to} {violation}")),
+                .map(|violation| anyhow!("network {name}: from {from} to {to}: {violation}")),
         );
     }
 }
@@ -141,7 +143,7 @@ fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &
         "To": to,
         "Canary": canary,
         "Wire": wire,
-        "Forged": if path.accepts_spoofed { "accepted" } else { "refused" },
+        "Forged": if path.accepts_spoofed { "accepted" } else { "rejected" },
         "Packet": packet,
     })
 }
@@ -150,20 +152,20 @@ fn millis(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1000.0)
 }
 
-/// Guarantees of the network that this path violates.
+/// Returns the network guarantees that this path violates.
 fn faults(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath) -> Vec<String> {
     let mut faults = Vec::new();
     if path.rtt.is_none() {
-        faults.push("nothing arrives".to_owned());
+        faults.push("no packets are delivered".to_owned());
     } else if path.path_mtu < probe.mtu {
         faults.push(format!(
-            "packets of more than {} bytes are lost, and containers send up to {}: make the \
+            "packets larger than {} bytes are dropped, but the network MTU is {}: recreate the \
              network with --opt mtu={0}",
             path.path_mtu, probe.mtu
         ));
     }
     if encrypted && probe.plaintext_packets > 0 {
-        faults.push("what is said can be read on the wire".to_owned());
+        faults.push("traffic is not encrypted on the wire".to_owned());
     }
     if path.accepts_spoofed {
         faults.push("frames from outside the network are accepted".to_owned());
@@ -198,11 +200,11 @@ mod tests {
             probe_result(PeerPath { rtt, path_mtu: 1280, ..PeerPath::default() }, 0);
         let message = faults(true, &probe, &path).join("");
         assert!(
-            message.contains("more than 1280 bytes") && message.ends_with("--opt mtu=1280"),
+            message.contains("larger than 1280 bytes") && message.ends_with("--opt mtu=1280"),
             "{message}"
         );
         assert_eq!(row("app", ("a", "b"), &probe, &path)["Packet"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
-        assert_eq!(faults(true, &probe, &path), ["nothing arrives"]);
+        assert_eq!(faults(true, &probe, &path), ["no packets are delivered"]);
     }
 }

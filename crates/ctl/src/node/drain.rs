@@ -1,4 +1,4 @@
-//! Waits until a drained node has no tasks left. [`Leaving`] describes the state at one moment; the rest asks the manager.
+//! Waits for a node to finish draining by polling the manager for its remaining tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::error::interrupted;
 use crate::output;
 use crate::tasks::reason;
 
-/// Pause between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Time without progress after which a known obstacle is reported as an error.
+/// Time without progress after which a blocked drain is reported as an error.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until nothing runs on the node. A `timeout` of 0 is no limit. Ctrl-C ends only the wait, not the drain.
+/// Waits until no tasks are running on the node. A zero `timeout` waits indefinitely. Ctrl-C interrupts the wait but
+/// does not cancel the drain.
 pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     tokio::select! {
         result = poll_until_drained(client, node, timeout) => result,
@@ -48,11 +48,14 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
             (last, last_progress) = (current, Instant::now());
         }
         if !last.blockers.is_empty() && last_progress.elapsed() >= STALL_TIMEOUT {
-            bail!("node {node} cannot be drained for now; it goes on in the background: {last}");
+            bail!("draining node {node} is blocked (continuing in the background): {last}");
         }
         if !timeout.is_zero() && started.elapsed() >= timeout {
             let limit = swarm_api::duration::format(timeout);
-            bail!("node {node} is not drained after {limit}; it goes on in the background: {last}");
+            bail!(
+                "timed out after {limit} draining node {node} (continuing in the background): \
+                 {last}"
+            );
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -71,28 +74,28 @@ async fn fetch_status(client: &Client, node_id: &str) -> Result<DrainStatus> {
     Ok(DrainStatus::new(&remaining, &call!(client, list_tasks, request)?.tasks))
 }
 
-/// Whether the task is on its node and has not ended.
+/// Returns whether the task is assigned to its node and has not terminated.
 fn is_active(task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
 }
 
-/// The remaining tasks of a node, and what prevents them from leaving.
+/// Tasks remaining on a draining node and the conditions that block their eviction.
 #[derive(Debug, Default, PartialEq)]
 struct DrainStatus {
-    /// Names of the tasks.
+    /// Names of the remaining tasks.
     remaining: BTreeSet<String>,
-    /// Reasons why their replacements do not run.
+    /// Reasons why the replacement tasks are not running.
     blockers: BTreeSet<String>,
 }
 
 impl DrainStatus {
-    /// Describes the remaining tasks. `all` holds all tasks of their services.
+    /// Builds the status for the `remaining` tasks. `all` contains every task of their services.
     fn new(remaining: &[Task], all: &[Task]) -> DrainStatus {
         let is_pending = |t: &&Task| t.should_run() && t.state() < TaskState::Running;
         let blocker = |t: &Task| match (reason(t), t.consecutive_failures) {
             ("", 0) => None,
-            ("", n) => Some(format!("{} failed {n} times in a row", t.slot_name())),
-            (message, _) => Some(format!("{} waits: {message}", t.slot_name())),
+            ("", n) => Some(format!("{} failed {n} consecutive times", t.slot_name())),
+            (message, _) => Some(format!("{} is waiting: {message}", t.slot_name())),
         };
         let held_for_replacement = |last: &Task| {
             let siblings =
@@ -101,7 +104,9 @@ impl DrainStatus {
                 siblings.partition(|t| t.state() == TaskState::Running);
             let next = not_running.into_iter().filter(is_pending).find(|t| t.slot != last.slot)?;
             let is_held = last.desired_state() <= TaskState::Running && running.is_empty();
-            is_held.then(|| format!("{} stays until {} runs", last.slot_name(), next.slot_name()))
+            is_held.then(|| {
+                format!("{} is kept until {} is running", last.slot_name(), next.slot_name())
+            })
         };
         let blockers = all.iter().filter(is_pending).filter_map(blocker);
         DrainStatus {
@@ -115,7 +120,7 @@ impl std::fmt::Display for DrainStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let list = |names: &BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
         let tasks = if self.remaining.len() == 1 { "task" } else { "tasks" };
-        write!(f, "{} {tasks} left: {}", self.remaining.len(), list(&self.remaining))?;
+        write!(f, "{} {tasks} remaining: {}", self.remaining.len(), list(&self.remaining))?;
         if self.blockers.is_empty() { Ok(()) } else { write!(f, " ({})", list(&self.blockers)) }
     }
 }
@@ -145,8 +150,9 @@ mod tests {
         let remaining = [task(1, TaskState::Running, ""), task(2, TaskState::Running, "")];
         let replacement = task(1, TaskState::Pending, "no suitable node (1 node not available)");
         let status = DrainStatus::new(&remaining, &[remaining[0].clone(), replacement]);
-        let expected =
-            "2 tasks left: web.1, web.2 (web.1 waits: no suitable node (1 node not available))";
+        let expected = "2 tasks remaining: web.1, web.2 (web.1 is waiting: no suitable node (1 \
+         node not \
+             available))";
         assert_eq!(status.to_string(), expected);
         assert!(DrainStatus::new(&remaining, &remaining).blockers.is_empty());
     }
@@ -157,7 +163,10 @@ mod tests {
         let next = Task { id: "b".into(), ..task(2, TaskState::Starting, "") };
         let remaining = std::slice::from_ref(&last);
         let status = DrainStatus::new(remaining, &[last.clone(), next.clone()]);
-        assert_eq!(status.to_string(), "1 task left: web.1 (web.1 stays until web.2 runs)");
+        assert_eq!(
+            status.to_string(),
+            "1 task remaining: web.1 (web.1 is kept until web.2 is running)"
+        );
         let third = Task { id: "c".into(), ..task(3, TaskState::Running, "") };
         assert!(DrainStatus::new(remaining, &[last.clone(), next, third]).blockers.is_empty());
     }

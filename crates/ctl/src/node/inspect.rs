@@ -10,18 +10,18 @@ use crate::inspect::PrettyFlags;
 use crate::tasks::capitalize;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
-/// Flags of `node inspect`.
+/// Options for `node inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     page: PrettyFlags,
-    /// Nodes; "self" is the connected one
+    /// Node names or IDs, or "self" for the current node
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the nodes.
+    /// Prints detailed information on each node.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut nodes, mut errors) = (Vec::new(), Vec::new());
         for reference in &self.nodes {

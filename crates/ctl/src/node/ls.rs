@@ -34,10 +34,10 @@ const FILTERS: FilterKeys = FilterKeys(&[
     ("role", &["manager", "worker"]),
 ]);
 
-/// Flags of `node ls`.
+/// Options for `node ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only nodes with this; repeatable
+    /// Filter output based on conditions provided
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists nodes.
+    /// Lists the nodes that match the filters.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         let self_id = client.info().await?.node_id;
@@ -66,13 +66,13 @@ fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
     filters.allows("id", |id| node.id.starts_with(id))
         && filters.allows("name", |name| node.hostname().starts_with(name))
         && filters.allows("role", |r| r == role(node.role()))
-        // Nodes are accepted as soon as they join.
+        // Nodes are accepted automatically when they join.
         && filters.allows("membership", |membership| membership == "accepted")
         && filters.labels_match("label", engine_labels)
         && filters.labels_match("node.label", node_labels)
 }
 
-/// What the managers think of it, if it is one of them.
+/// Returns the value of the `MANAGER STATUS` column, which is empty for workers.
 pub fn manager_status(node: &Node) -> String {
     match &node.manager_status {
         None => String::new(),
@@ -82,7 +82,7 @@ pub fn manager_status(node: &Node) -> String {
     }
 }
 
-/// `+3m2s` if the node's clock is ahead of the leader's; empty if they agree.
+/// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.
 fn format_skew(milliseconds: i64) -> String {
     let seconds = Duration::from_millis(milliseconds.unsigned_abs()).as_secs();
     match (seconds, milliseconds > 0) {
@@ -94,7 +94,7 @@ fn format_skew(milliseconds: i64) -> String {
     }
 }
 
-/// Whether the node's certificate was issued by the root with the digest `root`.
+/// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with digest `root_digest`.
 fn tls_status(node: &Node, root_digest: &str) -> &'static str {
     match node.description.as_ref().and_then(|d| d.tls.as_ref()) {
         None => "Unknown",

@@ -9,18 +9,18 @@ use crate::client::Client;
 use crate::error::join_errors;
 use crate::tasks::{self, TaskFlags};
 
-/// Flags of `node ps`.
+/// Options for `node ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]
     tasks: TaskFlags,
-    /// Nodes; the connected one if none is given
+    /// Node names or IDs (default: the current node)
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
 
 impl PsFlags {
-    /// Lists the tasks of the nodes.
+    /// Lists the tasks assigned to the nodes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let references = if self.nodes.is_empty() { vec!["self".to_owned()] } else { self.nodes };
         let (mut node_ids, mut errors) = (Vec::new(), Vec::new());

@@ -8,19 +8,19 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `node rm`.
+/// Options for `node rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Remove the node even if it is not down
+    /// Force remove a node from the swarm, even if it is not down
     #[arg(short, long)]
     force: bool,
-    /// Nodes
+    /// Node names or IDs
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
 
 impl RmFlags {
-    /// Removes the nodes.
+    /// Removes each node from the swarm.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for node in self.nodes {

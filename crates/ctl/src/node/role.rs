@@ -10,31 +10,31 @@ use crate::error::join_errors;
 use crate::output;
 use swarm_docker_types::node::role;
 
-/// Arguments of `node promote`.
+/// Arguments for `node promote`.
 #[derive(Args, Debug)]
 pub struct PromoteFlags {
-    /// Nodes
+    /// Node names or IDs
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
 
 impl PromoteFlags {
-    /// Makes the nodes managers.
+    /// Promotes the nodes to managers.
     pub async fn run(self, client: &Client) -> Result<()> {
         set_roles(client, &self.nodes, NodeRole::Manager).await
     }
 }
 
-/// Arguments of `node demote`.
+/// Arguments for `node demote`.
 #[derive(Args, Debug)]
 pub struct DemoteFlags {
-    /// Nodes
+    /// Node names or IDs
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
 }
 
 impl DemoteFlags {
-    /// Makes the nodes workers.
+    /// Demotes the nodes to workers.
     pub async fn run(self, client: &Client) -> Result<()> {
         set_roles(client, &self.nodes, NodeRole::Worker).await
     }

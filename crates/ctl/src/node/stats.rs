@@ -1,4 +1,4 @@
-//! `swarmctl node stats`: what nodes use, now and over some time.
+//! `swarmctl node stats`: current and historical resource usage of nodes.
 
 use std::collections::BTreeSet;
 
@@ -24,25 +24,25 @@ const HISTORY_COLUMNS: &[Column] = &[
     ("HOSTNAME", "Hostname"),
     ("CPU %", "CPUPerc"),
     ("MEAN / MAX", "CPUSpan"),
-    ("COURSE", "CPUCourse"),
+    ("TREND", "CPUCourse"),
     ("MEM USAGE", "MemUsage"),
     ("MEAN / MAX", "MemSpan"),
     ("DISK", "Disk"),
     ("NET I/O", "NetIO"),
 ];
 
-/// Flags of `node stats`.
+/// Options for `node stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
     #[command(flatten)]
     usage: UsageFlags,
-    /// Nodes, or self; all if none is named
+    /// Node names or IDs, or "self" (default: all nodes)
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
 
 impl StatsFlags {
-    /// Shows what whole hosts use, containers or not.
+    /// Prints the resource usage of each host, including processes outside containers.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut selected_ids = BTreeSet::new();
         for reference in &self.nodes {

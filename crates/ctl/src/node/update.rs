@@ -11,45 +11,48 @@ use crate::client::Client;
 use crate::cluster::{Availability, Role};
 use crate::{labels, output};
 
-/// Flags of `node update`.
+/// Options for `node update`.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
-    /// What the node is to be
+    /// Role of the node
     #[arg(long, value_enum)]
     role: Option<Role>,
-    /// Whether the node takes tasks
+    /// Availability of the node
     #[arg(long, value_enum)]
     availability: Option<Availability>,
-    /// Add or change a label; repeatable
+    /// Add or update a node label
     #[arg(long, value_name = "KEY[=VALUE]")]
     label_add: Vec<String>,
-    /// Remove a label; repeatable
+    /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Wait until no task is left on a node that is drained; fails if some cannot leave
+    /// Wait for the node to finish draining, and fail if a task cannot be rescheduled
     #[arg(long)]
     wait: bool,
-    /// Longest wait; 0s is no limit
+    /// Maximum time to wait (0s to wait indefinitely)
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "wait",
           value_parser = swarm_api::duration::parse)]
     timeout: Duration,
-    /// Node
+    /// Node name or ID
     #[arg(value_name = "NODE")]
     node: String,
 }
 
 impl UpdateFlags {
-    /// Changes the node.
+    /// Updates the node and, with `--wait`, waits for it to drain.
     pub async fn run(self, client: &Client) -> Result<()> {
         let no_changes = self.role.is_none()
             && self.availability.is_none()
             && self.label_add.is_empty()
             && self.label_rm.is_empty();
         if no_changes {
-            bail!("nothing to update: give at least one flag (see 'swarmctl node update --help')");
+            bail!(
+                "no changes specified: at least one option is required (see 'swarmctl node \
+                 update --help')"
+            );
         }
         if self.wait && self.availability != Some(Availability::Drain) {
-            bail!("--wait needs --availability drain");
+            bail!("--wait requires --availability drain");
         }
         update_spec(client, &self.node, |spec| self.apply_to(spec)).await?;
         output::line(&self.node)?;

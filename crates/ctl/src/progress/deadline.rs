@@ -1,12 +1,12 @@
-//! Computes the pauses that a service's own spec causes, so that a wait for it does not end too early.
+//! Computes the delays expected from a service spec, so that a wait does not time out prematurely.
 
 use std::time::Duration;
 
 use swarm_api::time::{or_default, to_std};
 use swarm_api::{Service, Task, TaskState};
 
-/// The longest time without news of its tasks: between two steps of an update, before a restart, until a health check has a
-/// result, or until an old task has stopped.
+/// Returns the longest expected time without a task state change: the update or rollback delay, the restart delay, the
+/// time to a health check result, or the stop grace period.
 pub fn max_expected_delay(service: &Service) -> Duration {
     let Some(spec) = &service.spec else { return Duration::ZERO };
     let or_zero =
@@ -26,8 +26,8 @@ pub fn max_expected_delay(service: &Service) -> Duration {
     update_delays.chain([or_zero(restart.as_ref()), health, stop]).max().unwrap_or_default()
 }
 
-/// Whether one of its tasks does something that may take long: it runs a job, or pulls an image. Nodes end downloads that
-/// make no progress by themselves.
+/// Returns whether a task is in a long-running operation: running a job or pulling an image. Nodes abort stalled pulls
+/// automatically.
 pub fn is_busy(service: &Service, tasks: &[&Task]) -> bool {
     let is_busy_state = |state| match state {
         TaskState::Preparing => true,

@@ -1,4 +1,4 @@
-//! Shows progress: redrawn in place on a terminal, otherwise a new line for every change.
+//! Renders progress. Redraws on a terminal; otherwise prints a line for each change.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -12,37 +12,37 @@ use super::state::{Progress, Slot, Status};
 use crate::output;
 use swarm_docker_types::task::state;
 
-/// Most slots that are shown with a bar each.
+/// Maximum number of slots displayed with individual progress bars.
 const MAX_BARS: usize = 20;
-/// Characters within a bar's brackets.
+/// Width of a progress bar in characters, excluding the brackets.
 const BAR_WIDTH: usize = 50;
-/// Width of a terminal that does not report it.
+/// Fallback terminal width in columns.
 const DEFAULT_WIDTH: usize = 80;
 
-/// A service and its state.
+/// A service to display.
 pub struct ServiceView<'a> {
-    /// Its name.
+    /// Service name.
     pub name: &'a str,
-    /// Its state.
+    /// Current progress.
     pub progress: &'a Progress,
 }
 
-/// The text on the screen.
+/// Progress display.
 pub struct Screen {
     quiet: bool,
     terminal: bool,
-    /// Whether one service is shown in detail, not several in a line each.
+    /// Whether to display a single service in detail instead of one line per service.
     single: bool,
-    /// Number of lines to redraw.
+    /// Number of lines to overwrite on the next redraw.
     lines_drawn: usize,
-    /// The last text of each line, where lines cannot be redrawn.
+    /// Last printed text for each line key, used if stdout is not a terminal.
     last_lines: BTreeMap<String, String>,
-    /// Messages that were printed, by service.
+    /// Messages already printed, by service name.
     printed: BTreeMap<String, Vec<String>>,
 }
 
 impl Screen {
-    /// An empty screen.
+    /// Creates an empty display.
     pub fn new(quiet: bool, single: bool) -> Self {
         Screen {
             quiet,
@@ -54,7 +54,7 @@ impl Screen {
         }
     }
 
-    /// Shows the state of the services.
+    /// Renders the progress of the services.
     pub fn render(&mut self, services: &[ServiceView<'_>]) -> Result<()> {
         if self.quiet {
             return Ok(());
@@ -67,7 +67,8 @@ impl Screen {
         if self.terminal { self.redraw(&messages, &lines) } else { self.append(&messages, lines) }
     }
 
-    /// New messages. A finished service keeps its last state, whose messages are printed once.
+    /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are
+    /// printed only once.
     fn new_messages(&mut self, services: &[ServiceView<'_>]) -> Vec<String> {
         let mut messages = Vec::new();
         for s in services {
@@ -86,13 +87,13 @@ impl Screen {
         if self.lines_drawn > 0 {
             text.push_str(&format!("\x1b[{}A", self.lines_drawn));
         }
-        // Clears to the end of the screen, because there may be fewer lines than before.
+        // Clear to the end of the screen because the new output may have fewer lines.
         text.push_str("\r\x1b[J");
         for line in messages {
             text.push_str(&format!("{}\n", escape_control(line)));
         }
         for (_, line) in lines {
-            // Lines are cut at the terminal's width, because a wrapped line cannot be redrawn.
+            // Truncate to the terminal width because wrapped lines break the redraw.
             text.extend(escape_single_line(line).chars().take(width.saturating_sub(1)));
             text.push('\n');
         }
@@ -116,7 +117,7 @@ impl Screen {
     }
 }
 
-/// Lines about one service, each with its key.
+/// Returns the detailed view of one service as `(key, line)` pairs.
 fn detail_lines(progress: &Progress, terminal: bool) -> Vec<(String, String)> {
     let (done, desired) = progress.overall;
     let overall = match progress {
@@ -135,7 +136,7 @@ fn detail_lines(progress: &Progress, terminal: bool) -> Vec<(String, String)> {
         lines.push(("reasons".into(), format!("not running{}", progress.reasons())));
     }
     if let Status::Stabilizing { remaining, total } = &progress.status {
-        // Without a terminal each second of a countdown would be a new line.
+        // Without a terminal, a countdown would print a new line every second.
         let seconds = ceil_seconds(if terminal { *remaining } else { *total });
         let text = format!("verify: Waiting {seconds} seconds to verify that tasks are stable...");
         lines.push(("verify".into(), text));
@@ -155,7 +156,7 @@ fn slot_line(slot: &Slot, desired: u64, terminal: bool) -> String {
         slot.label.clone()
     };
     let name = state(slot.state);
-    // Without a terminal, past failures were printed in lines of their own.
+    // Without a terminal, earlier failures were already printed on separate lines.
     let reason = if terminal || is_current_reason(slot.state) { slot.reason.as_str() } else { "" };
     if !reason.is_empty() {
         return format!("{label}: {name}: {}", reason.replace('\n', " "));
@@ -167,7 +168,7 @@ fn slot_line(slot: &Slot, desired: u64, terminal: bool) -> String {
     }
 }
 
-/// Whether the reason is that of the present task, not of the one before it.
+/// Returns whether the slot's reason refers to the current task rather than its predecessor.
 fn is_current_reason(task_state: TaskState) -> bool {
     task_state <= TaskState::Pending || task_state > TaskState::Running
 }
@@ -192,7 +193,7 @@ fn progress_bar(task_state: TaskState) -> String {
     )
 }
 
-/// One line about a service among several.
+/// Returns the one-line summary used when several services are displayed.
 fn summary_line(view: &ServiceView<'_>) -> String {
     let (done, desired) = view.progress.overall;
     let name = view.name;
@@ -201,7 +202,7 @@ fn summary_line(view: &ServiceView<'_>) -> String {
         Status::Done => format!("{name}: {done} out of {desired} tasks: converged"),
         Status::Failed(reason) => format!("{name}: failed: {reason}"),
         Status::Stabilizing { .. } => {
-            format!("{name}: {done} out of {desired} tasks: verifying that they are stable")
+            format!("{name}: {done} out of {desired} tasks: verifying stability")
         }
         Status::InProgress => {
             format!("{name}: {done} out of {desired} tasks{}", view.progress.reasons())

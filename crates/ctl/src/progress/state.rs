@@ -1,4 +1,4 @@
-//! Computes the progress of a service from the manager's answers and the time since the wait began. Pure.
+//! Computes service progress from manager responses and the elapsed time. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,84 +9,84 @@ use swarm_api::{
 
 use crate::tasks::reason;
 
-/// Extra time for the manager, which monitors tasks for the same period and may finish a little later.
+/// Extra time for the manager, which monitors the tasks for the same period and may finish slightly later.
 const MONITOR_GRACE: Duration = Duration::from_secs(2);
-/// Time for the manager to create the tasks of a global service.
+/// Time allowed for the manager to create the tasks of a global service.
 const GLOBAL_TASKS_DELAY: Duration = Duration::from_secs(2);
 
 mod job;
 
-/// The manager's message for an update without anything special.
+/// Default status message of an update in progress.
 const DEFAULT_UPDATE_MESSAGE: &str = "update in progress";
 
-/// The manager's answers at one moment.
+/// Service state reported by the manager at one point in time.
 pub struct Observation<'a> {
     /// The service.
     pub service: &'a Service,
-    /// Its numbers of tasks.
+    /// Task counts of the service.
     pub counts: ServiceCounts,
-    /// Its tasks of the present spec version.
+    /// Tasks with the current spec version.
     pub tasks: &'a [&'a Task],
-    /// Time since the wait began.
+    /// Time elapsed since the start of the wait.
     pub elapsed: Duration,
 }
 
-/// The result so far.
+/// Convergence status of a service.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Status {
-    /// Not all tasks run.
+    /// Some tasks are not running yet.
     #[default]
     InProgress,
-    /// All tasks run, and must stay up for a while.
+    /// All tasks are running and are being monitored for stability.
     Stabilizing {
-        /// Remaining time.
+        /// Remaining monitor time.
         remaining: Duration,
-        /// Whole time.
+        /// Total monitor time.
         total: Duration,
     },
-    /// The service runs as its spec says.
+    /// The service has converged.
     Done,
-    /// The service will not run by itself.
+    /// The service will not converge without intervention.
     Failed(String),
 }
 
 impl Status {
-    /// Whether the wait is over.
+    /// Returns whether the wait is complete.
     pub fn is_final(&self) -> bool {
         matches!(self, Status::Done | Status::Failed(_))
     }
 }
 
-/// One slot: a numbered one, or a node's.
+/// A task slot: numbered for a replicated service, per node for a global service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Slot {
-    /// Slot number or node id.
+    /// Slot number or node ID.
     pub label: String,
-    /// State of its present task.
+    /// State of the current task.
     pub state: TaskState,
-    /// Why its task is not running.
+    /// Reason why the task is not running.
     pub reason: String,
 }
 
-/// The progress at one moment.
+/// Progress of a service at one point in time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Progress {
-    /// Tasks that run as their spec says, and tasks in all.
+    /// Number of converged tasks and number of desired tasks.
     pub overall: (u64, u64),
-    /// Whether it is being rolled back.
+    /// Whether the service is being rolled back.
     pub rolling_back: bool,
-    /// Whether it is a job, whose tasks must complete.
+    /// Whether the service is a job, which requires its tasks to complete.
     pub is_job: bool,
-    /// Every slot.
+    /// Status of each slot.
     pub slots: Vec<Slot>,
-    /// Messages about events since the last step.
+    /// Messages about events since the previous observation.
     pub messages: Vec<String>,
-    /// How far it is.
+    /// Convergence status.
     pub status: Status,
 }
 
 impl Progress {
-    /// The distinct reasons of slots that do not run, in one line.
+    /// Formats the distinct reasons of non-running slots as a single-line suffix.
     pub fn reasons(&self) -> String {
         let reasons: BTreeSet<&str> =
             self.slots.iter().map(|s| s.reason.as_str()).filter(|w| !w.is_empty()).collect();
@@ -98,28 +98,28 @@ impl Progress {
     }
 }
 
-/// The state that is kept between two steps.
+/// State carried between observations of a service.
 #[derive(Debug)]
 pub struct ProgressState {
     rollback_requested: bool,
     verify: bool,
     max_failures: Option<usize>,
-    /// Ids of the tasks that were there when the wait began. Why they failed may be mended by now.
+    /// IDs of the tasks that existed at the start of the wait. The cause of their failures may have been fixed since.
     initial_tasks: Option<BTreeSet<String>>,
     stable_since: Option<Duration>,
     rolling_back: bool,
-    /// The manager's reason for a rollback, which its later messages do not repeat.
+    /// Reason for the rollback, which later manager messages omit.
     rollback_reason: String,
-    /// Failures that were reported. The same failure of a slot is reported once.
+    /// Failures already reported. Identical failures of a slot are reported once.
     reported: BTreeSet<String>,
-    /// The manager's last message about the update.
+    /// Most recent update status message.
     last_update_message: String,
 }
 
 type Slots<'a> = BTreeMap<(u64, &'a str), Vec<&'a Task>>;
 
 impl ProgressState {
-    /// Begins a wait. With `verify` the tasks must stay up for the service's monitor period.
+    /// Creates the initial state. With `verify`, tasks must remain running for the service's monitor period.
     pub fn new(rollback_requested: bool, verify: bool, max_failures: Option<usize>) -> Self {
         ProgressState {
             rollback_requested,
@@ -134,7 +134,7 @@ impl ProgressState {
         }
     }
 
-    /// The progress that `facts` show.
+    /// Updates the state with an observation and returns the current progress.
     pub fn advance(&mut self, observed: &Observation<'_>) -> Progress {
         self.initial_tasks
             .get_or_insert_with(|| observed.tasks.iter().map(|t| t.id.clone()).collect());
@@ -165,7 +165,7 @@ impl ProgressState {
         }
     }
 
-    /// Failed tasks that were not reported yet.
+    /// Returns the task failures that have not been reported yet.
     fn new_failures(&mut self, tasks: &[&Task]) -> Vec<String> {
         let mut messages = Vec::new();
         for task in tasks.iter().filter(|t| has_failed(t)) {
@@ -177,7 +177,7 @@ impl ProgressState {
         messages
     }
 
-    /// The result, if the manager says that an update or rollback has ended.
+    /// Returns the final status if the manager reports that the update or rollback has finished.
     fn check_update(
         &mut self,
         service: &Service,
@@ -193,7 +193,7 @@ impl ProgressState {
             }
             UpdateState::RollbackStarted => {
                 if !self.rolling_back {
-                    messages.push(format!("service rolls back: {message}"));
+                    messages.push(format!("rolling back service: {message}"));
                 }
                 self.rolling_back = true;
                 self.rollback_reason.clone_from(message);
@@ -203,14 +203,14 @@ impl ProgressState {
                 done.then_some(Status::Done)
             }
             UpdateState::RollbackCompleted => {
-                // The reason is not known if the rollback was first seen when it was complete.
+                // The reason is unknown if the rollback was already complete when first observed.
                 let cause =
                     if self.rollback_reason.is_empty() { message } else { &self.rollback_reason };
                 Some(self.update_failed("service rolled back", cause))
             }
             UpdateState::UpdateCompleted => done.then_some(Status::Done),
             UpdateState::Updating | UpdateState::UpdateNone => {
-                // A longer message explains what the update waits for.
+                // A longer message explains why the update is waiting.
                 if message.len() > DEFAULT_UPDATE_MESSAGE.len()
                     && *message != self.last_update_message
                 {
@@ -222,13 +222,13 @@ impl ProgressState {
         }
     }
 
-    /// The result of a failed update, with its cause.
+    /// Builds the status of a failed update, including the reported task failures.
     fn update_failed(&self, summary: &str, message: &str) -> Status {
         let failures: String = self.reported.iter().map(|text| format!("; {text}")).collect();
         Status::Failed(format!("{summary}: {message}{failures}"))
     }
 
-    /// The reason to give up, if a slot gets no further task or fails too often.
+    /// Returns a failure if a slot will not be restarted or has failed too often.
     fn check_slots(&self, slots: &Slots<'_>, restart: &RestartPolicy) -> Option<Status> {
         slots.values().find_map(|tasks| {
             check_restarts_exhausted(tasks, restart)
@@ -236,8 +236,8 @@ impl ProgressState {
         })
     }
 
-    /// The reason to give up on a slot whose tasks fail, or end though they are to go on, again and again; the last one since
-    /// the wait began.
+    /// Returns a failure if the tasks of a slot repeatedly fail, or exit under the `any` restart condition, and the most
+    /// recent one was created during the wait.
     fn check_crash_loop(&self, tasks: &[&Task], restart: &RestartPolicy) -> Option<Status> {
         let always_restarts = restart.condition() == RestartCondition::Any;
         let has_exited =
@@ -252,19 +252,20 @@ impl ProgressState {
         let count = failed.len();
         if !has_failed(newest) {
             let text = format!(
-                "{}: its program ended {count} times without an error, and is restarted each time: \
-                 for one that is to end, set the restart condition on-failure or make a job",
+                "{}: process exited successfully {count} times and is restarted each time: if \
+                 it is expected to exit, set the restart condition to on-failure or run it as a \
+                 job",
                 newest.slot_name()
             );
             return Some(Status::Failed(text));
         }
         Some(Status::Failed(format!(
-            "{} ({count} times; it is still being retried)",
+            "{} ({count} times; still retrying)",
             describe_failure(newest)
         )))
     }
 
-    /// Checks that all tasks stay up for the service's monitor period.
+    /// Verifies that all tasks remain running for the service's monitor period.
     fn check_stability(
         &mut self,
         observed: &Observation<'_>,
@@ -307,14 +308,14 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     swarm_api::time::or_default(config.and_then(|c| c.monitor.as_ref()), defaults::UPDATE_MONITOR)
 }
 
-/// The tasks of each slot, newest first, without those that only wait for their removal.
+/// Groups tasks by slot, newest first, excluding tasks that are pending removal.
 fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     let mut slots = Slots::new();
     for task in tasks.iter().filter(|t| t.desired_state() < TaskState::Remove) {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
         slots.entry((task.slot, node)).or_default().push(task);
     }
-    // A slot that was removed by scaling has no wanted task, but may have history.
+    // A slot removed by scaling has no desired task but may still have history.
     for tasks in slots.values_mut() {
         tasks.sort_by_key(|t| {
             let created = t.meta.as_ref().map_or(0, |m| m.created_index);
@@ -324,7 +325,7 @@ fn by_slot<'a>(tasks: &[&'a Task]) -> Slots<'a> {
     slots
 }
 
-/// Whether the task has done nothing wrong, and is to stop because there are to be fewer.
+/// Returns whether the task is being shut down by a scale-down rather than a failure.
 fn is_stopping(task: &Task) -> bool {
     task.desired_state() >= TaskState::Shutdown && task.state() <= TaskState::Running
 }
@@ -333,7 +334,7 @@ fn has_failed(task: &Task) -> bool {
     matches!(task.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
 }
 
-/// Why a failed task failed, in words.
+/// Formats the state and error of a failed task.
 fn failure_reason(task: &Task) -> String {
     let state = swarm_docker_types::task::state(task.state());
     match reason(task) {
@@ -342,7 +343,7 @@ fn failure_reason(task: &Task) -> String {
     }
 }
 
-/// Whether the slot's task runs, or has ended successfully.
+/// Returns whether the slot's task is running or has completed successfully.
 fn is_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
     let Some(task) = tasks.first() else { return false };
     match task.state() {
@@ -352,7 +353,7 @@ fn is_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
     }
 }
 
-/// The reason to give up on a slot that gets no further task.
+/// Returns a failure if the restart policy allows no further task in the slot.
 fn check_restarts_exhausted(tasks: &[&Task], restart: &RestartPolicy) -> Option<Status> {
     let last = tasks.first().filter(|last| has_failed(last))?;
     if !tasks.iter().all(|task| task.is_terminal()) {
@@ -360,17 +361,20 @@ fn check_restarts_exhausted(tasks: &[&Task], restart: &RestartPolicy) -> Option<
     }
     if restart.condition() == RestartCondition::None {
         return Some(Status::Failed(format!(
-            "{} (the restart condition is none)",
+            "{} (restart condition is none)",
             describe_failure(last)
         )));
     }
     let attempts = usize::try_from(restart.max_attempts).unwrap_or(usize::MAX);
     (attempts > 0 && tasks.len() > attempts).then(|| {
-        Status::Failed(format!("{} (no restart after {attempts} attempts)", describe_failure(last)))
+        Status::Failed(format!(
+            "{} (not restarted after {attempts} attempts)",
+            describe_failure(last)
+        ))
     })
 }
 
-/// Which task failed, and why.
+/// Formats the name and failure reason of a task.
 fn describe_failure(task: &Task) -> String {
     format!("{}: {}", task.slot_name(), failure_reason(task))
 }
@@ -381,7 +385,7 @@ fn slot_status(number: u64, node: &str, tasks: &[&Task]) -> Slot {
     let task = tasks.first();
     let state = task.map_or(TaskState::New, |t| t.state());
     let mut message = task.map_or("", |t| reason(t)).to_owned();
-    // The task before explains why there is a new one.
+    // Fall back to the failure of the previous task, which explains the restart.
     if message.is_empty()
         && state < TaskState::Running
         && let Some(previous) = tasks.iter().skip(1).find(|t| has_failed(t))

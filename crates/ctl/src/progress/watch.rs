@@ -1,4 +1,4 @@
-//! Tells when to read again: after every change of the services and their tasks, and at intervals.
+//! Schedules progress refreshes: after every change to the services or their tasks, and periodically.
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use tonic::Streaming;
 
 use crate::client::Client;
 
-/// Changes within this time are read together.
+/// Changes within this window are coalesced into one refresh.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(30);
-/// Interval while a countdown is shown.
+/// Refresh interval while a countdown is displayed.
 const COUNTDOWN_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval with a stream of changes, in case it missed one.
+/// Refresh interval while the watch stream is open, in case an event is missed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval without a stream, as during a change of leader.
+/// Refresh interval without a watch stream, e.g. during a leader election.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time to open the stream, so that a manager that does not answer does not delay polling.
+/// Timeout for opening the stream, so that an unresponsive manager does not delay polling.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The stream of changes of some services.
+/// Watches a set of services and their tasks for changes.
 pub struct ChangeWatcher {
     client: Client,
     request: WatchRequest,
@@ -27,7 +27,7 @@ pub struct ChangeWatcher {
 }
 
 impl ChangeWatcher {
-    /// The changes of the services with these ids.
+    /// Creates a watcher for the given service IDs.
     pub fn new(client: Client, services: Vec<String>) -> Self {
         let mut selectors = Vec::new();
         for id in services {
@@ -44,7 +44,7 @@ impl ChangeWatcher {
         }
     }
 
-    /// Opens the stream unless it is open. Without it, [`Changes::next`] polls.
+    /// Opens the watch stream if necessary. On failure, [`ChangeWatcher::next`] falls back to polling.
     pub async fn subscribe(&mut self) {
         if self.stream.is_some() {
             return;
@@ -57,7 +57,7 @@ impl ChangeWatcher {
         }
     }
 
-    /// Returns when it is time to read again.
+    /// Waits until the next refresh is due.
     pub async fn next(&mut self, counting_down: bool) {
         let Some(stream) = &mut self.stream else {
             sleep(if counting_down { COUNTDOWN_INTERVAL } else { POLL_INTERVAL }).await;
@@ -67,7 +67,7 @@ impl ChangeWatcher {
         match timeout(max_wait, stream.message()).await {
             Ok(Ok(Some(_))) => {}
             Err(_) => return,
-            // The stream has ended: poll once, then open another.
+            // The stream was closed. Poll once before resubscribing.
             Ok(_) => {
                 self.stream = None;
                 sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Makes the image of the registry on the spot, of Debian's package.
+//! Builds the registry image locally from the Debian package.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,20 +11,20 @@ use crate::engine::json_progress::ProgressOutput;
 use crate::registry_auth::blocking;
 use crate::{image, output, service};
 
-/// Its name, as the script says it.
+/// Image name; must match the name in `registry.sh`.
 const IMAGE: &str = "swarm/registry:debian";
-/// The script, and what it needs beside it.
+/// The build script and its dependency.
 const SCRIPTS: [(&str, &str); 2] = [
     ("archive.sh", include_str!("../../../../deploy/demo/archive.sh")),
     ("registry.sh", include_str!("../../../../deploy/demo/registry.sh")),
 ];
 
-/// Has the connected node have the image, and gives its name.
+/// Builds and loads the image unless the connected node already has it. Returns the image name.
 pub async fn ensure_image(client: &Client) -> Result<&'static str> {
     if service::image::resolve_local(client, IMAGE).await.is_some() {
         return Ok(IMAGE);
     }
-    output::diagnostic("Making an image of Debian's docker-registry");
+    output::diagnostic("Building registry image from the Debian docker-registry package");
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");
     let (scripts, out) = (dir.path().to_owned(), archive.clone());
@@ -38,11 +38,13 @@ fn run_build_script(dir: &Path, out: &Path) -> Result<()> {
         std::fs::write(dir.join(name), text)?;
     }
     let result = Command::new("sh").arg(dir.join("registry.sh")).arg(out).output();
-    let result = result.context("run a shell")?;
+    let result = result.context("failed to run sh")?;
     if result.status.success() {
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&result.stderr);
-    let last_line = stderr.trim().lines().last().unwrap_or("it does not say why").to_owned();
-    bail!("cannot make an image of the registry: {last_line}; name one with --image, as registry:2")
+    let last_line = stderr.trim().lines().last().unwrap_or("unknown error").to_owned();
+    bail!(
+        "failed to build registry image: {last_line}; use --image to specify one, e.g. registry:2"
+    )
 }

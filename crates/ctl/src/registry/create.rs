@@ -1,4 +1,5 @@
-//! `swarmctl registry create`: an ordinary service, a certificate and a login. Only managers receive the login.
+//! `swarmctl registry create`: deploys the registry as a regular service with a generated certificate and credentials.
+//! Only managers receive the credentials.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -22,43 +23,43 @@ use crate::registry_auth::cluster::{LABEL, NAME};
 use crate::service::image;
 use crate::{output, service};
 
-/// Where it keeps its images within its container, and the port that it listens on there.
+/// Image storage path inside the registry container.
 const STORAGE_PATH: &str = "/var/lib/registry";
 const PORT: u16 = 5000;
-/// Its files, which are secrets of the cluster: what it is to do, its certificate with the key, and who may use it.
+/// Names of the secrets that contain the registry configuration, the certificate and key, and the htpasswd file.
 const CONFIG_SECRET: &str = "registry.yml";
 const CERTIFICATE_SECRET: &str = "registry.pem";
 const HTPASSWD_SECRET: &str = "registry.users";
-/// The registry's only user. Managers and admins have its password; workers do not.
+/// The only registry account. Its password is available to managers and admins, but not to workers.
 const USER: &str = "swarm";
-/// The node that runs the registry can replace any image in it, so that is a manager by default.
+/// The registry runs on a manager by default because its node can replace any stored image.
 const DEFAULT_CONSTRAINT: &str = "node.role==manager";
-/// The least that there is: the password is random, so that nobody can guess it, and it is checked with each request.
+/// Minimum bcrypt cost. The password is random, so it cannot be guessed, and it is verified on every request.
 const HASH_COST: u32 = 4;
-/// The registry answers soon after its start.
+/// Maximum time for the registry to respond after its tasks have started.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Flags of `registry create`.
+/// Options for `registry create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Number of tasks; several need a volume that all nodes share
+    /// Number of tasks (more than one requires a volume shared by all nodes)
     #[arg(long, value_name = "N", default_value_t = 1)]
     replicas: u64,
-    /// Volume for the images (default: registry, on the node that runs it), a folder of all nodes such as
-    /// /mnt/shared, or type=volume,source=…,volume-opt=… as in 'service create --mount'
+    /// Image storage: a volume name, a directory shared by all nodes (e.g. /mnt/shared), or a mount specification as in
+    /// 'service create --mount' (default: the node-local volume "registry")
     #[arg(long, value_name = "VOLUME")]
     volume: Option<String>,
-    /// Image of the registry (default: one made here of Debian's package)
+    /// Registry image (default: built locally from the Debian package)
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Placement constraint; repeatable. The node that runs the registry controls all images in it
+    /// Placement constraints (the node that runs the registry can modify any stored image)
     #[arg(long, value_name = "CONSTRAINT", default_value = DEFAULT_CONSTRAINT)]
     constraint: Vec<String>,
-    /// Port on all nodes
+    /// Port to publish on all nodes
     #[arg(long, default_value_t = PORT)]
     port: u16,
-    /// Further name by which machines that are no nodes reach it; repeatable
+    /// Additional hostname that clients outside the swarm use to reach the registry
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     #[command(flatten)]
@@ -66,15 +67,15 @@ pub struct CreateFlags {
 }
 
 impl CreateFlags {
-    /// Makes it, waits until it answers, and shows how images there are called.
+    /// Creates the registry, waits until it responds, and prints the prefix for its image names.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.replicas == 0 {
-            bail!("a registry needs a task: --replicas must be at least 1");
+            bail!("--replicas must be at least 1");
         }
         if self.replicas > 1 && self.volume.is_none() {
             bail!(
-                "each of {} tasks would have images of its own: name a volume that all nodes \
-                 share with --volume",
+                "{} replicas require shared storage: use --volume to specify a volume shared by \
+                 all nodes",
                 self.replicas
             );
         }
@@ -106,7 +107,7 @@ impl CreateFlags {
         let service_id = match create_service(client, files, &mut spec).await {
             Ok(service_id) => service_id,
             Err(error) => {
-                // What is left of it would be in the way of the next attempt.
+                // Clean up so that leftover objects do not block the next attempt.
                 rm::remove(client).await?;
                 return Err(error);
             }
@@ -117,7 +118,8 @@ impl CreateFlags {
         Ok(output::line(format_args!("{}/", auth.registry))?)
     }
 
-    /// Its names, those of every node first. Whoever is no node reaches it through a manager.
+    /// Returns the hostnames of the registry, starting with the loopback names that work on every node. External clients
+    /// connect through a manager.
     async fn hostnames(&self, client: &Client) -> Result<Vec<String>> {
         let request =
             ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
@@ -173,7 +175,7 @@ impl CreateFlags {
     }
 }
 
-/// Makes the secrets and the service, and gives its id.
+/// Creates the secrets and the service. Returns the service ID.
 async fn create_service(
     client: &Client,
     files: [(&str, String); 3],
@@ -195,7 +197,7 @@ async fn create_service(
     Ok(response.service.unwrap_or_default().id)
 }
 
-/// What the registry is to do, as JSON, which is YAML too.
+/// Returns the registry configuration as JSON, which is also valid YAML.
 fn config() -> String {
     let (certificate, users) =
         (format!("/run/secrets/{CERTIFICATE_SECRET}"), format!("/run/secrets/{HTPASSWD_SECRET}"));
@@ -208,7 +210,7 @@ fn config() -> String {
         },
         "http": {
             "addr": format!(":{PORT}"),
-            // All tasks must have the same one: an upload may go to several.
+            // All replicas must share this secret because an upload can span several of them.
             "secret": id::random_id(),
             "tls": { "certificate": certificate, "key": certificate },
         },
@@ -217,7 +219,7 @@ fn config() -> String {
     .to_string()
 }
 
-/// The nodes are told of the registry while it starts.
+/// Polls the registry until it accepts `auth`. Its configuration propagates to the nodes while it starts.
 async fn wait_until_ready(client: &Client, auth: &RegistryAuth) -> Result<()> {
     let started = Instant::now();
     loop {
@@ -225,7 +227,8 @@ async fn wait_until_ready(client: &Client, auth: &RegistryAuth) -> Result<()> {
         match local_response(client.images().check_registry_auth(request).await) {
             Ok(_) => return Ok(()),
             Err(error) if started.elapsed() >= STARTUP_TIMEOUT => {
-                return Err(error).context("its tasks run, but this node does not reach them");
+                return Err(error)
+                    .context("registry tasks are running but are not reachable from this node");
             }
             Err(_) => sleep(RETRY_DELAY).await,
         }

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::inspect::{self, FormatFlags};
 use crate::registry_auth::cluster::{NAME, cluster_registry};
 
-/// Flags of `registry inspect`.
+/// Options for `registry inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
@@ -16,7 +16,7 @@ pub struct InspectFlags {
 }
 
 impl InspectFlags {
-    /// Shows what other machines need to use it.
+    /// Prints the connection details for external clients.
     pub async fn run(self, client: &Client) -> Result<()> {
         let registry = cluster_registry(client).await?;
         let auth = registry.auth.unwrap_or_default();

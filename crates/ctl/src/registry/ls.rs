@@ -13,7 +13,7 @@ use crate::registry_auth::cluster::NAME;
 const COLUMNS: &[Column] =
     &[("REGISTRY", "Registry"), ("SERVICE", "Service"), ("REPLICAS", "Replicas")];
 
-/// Flags of `registry ls`.
+/// Options for `registry ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]
@@ -21,14 +21,14 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Shows the registry, if there is one.
+    /// Lists the cluster registry, if one exists.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut rows = Vec::new();
         if let Some(registry) = call!(client, get_registry, GetRegistryRequest {})?.registry {
             let request = GetServiceRequest { service: NAME.to_owned() };
             let counts = match call!(client, get_service, request) {
                 Ok(response) => response.counts.unwrap_or_default(),
-                // Somebody has removed its service.
+                // The registry service was removed manually.
                 Err(error) if is_not_found(&error) => swarm_api::ServiceCounts::default(),
                 Err(error) => return Err(error),
             };

@@ -15,12 +15,12 @@ use crate::error::{is_not_found, join_errors};
 use crate::output;
 use crate::registry_auth::cluster::{LABEL, NAME, cluster_registry};
 
-/// Flags of `registry rm`.
+/// Options for `registry rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {}
 
 impl RmFlags {
-    /// Removes it. Services go on: nodes fetch their images from one another.
+    /// Removes the registry. Services keep running because nodes can fetch images from each other.
     pub async fn run(self, client: &Client) -> Result<()> {
         let existing = cluster_registry(client).await?;
         remove(client).await?;
@@ -28,7 +28,7 @@ impl RmFlags {
     }
 }
 
-/// Removes all that belongs to the registry, as far as it is there.
+/// Removes the registry service, secrets and cluster record, ignoring any that do not exist.
 pub async fn remove(client: &Client) -> Result<()> {
     let labels = BTreeMap::from([(LABEL.to_owned(), "true".to_owned())]);
     let filters = Some(Filters { labels, ..Filters::default() });

@@ -1,4 +1,4 @@
-//! Where the cluster's own registry is, for commands that use it by themselves.
+//! Cluster registry lookup for commands that use it implicitly.
 
 use anyhow::{Context, Result};
 use swarm_api::image::ImageRef;
@@ -6,33 +6,35 @@ use swarm_api::{ClusterRegistry, GetRegistryRequest};
 
 use crate::client::{Client, call};
 
-/// Name of the service that runs it, and of the volume with its images.
+/// Name of the registry service and of its image volume.
 pub const NAME: &str = swarm_api::stack::REGISTRY_NAME;
-/// Label of what belongs to it.
+/// Label on all objects that belong to the registry.
 pub const LABEL: &str = swarm_api::stack::REGISTRY_LABEL;
 
-/// The registry with its login.
+/// Returns the cluster registry, including its credentials. Fails if none exists.
 pub async fn cluster_registry(client: &Client) -> Result<ClusterRegistry> {
     let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
-    registry.context("the swarm has no registry: make one with 'swarmctl registry create'")
+    registry.context("no cluster registry exists: create one with 'swarmctl registry create'")
 }
 
-/// A name for an image in a registry.
+/// An image reference that includes a registry host.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegistryRef(pub String);
 
 impl RegistryRef {
-    /// The name itself if it says a registry, else that in the cluster's own one. Fails if there is none.
+    /// Returns `image` unchanged if it specifies a registry, and otherwise qualifies it with the cluster registry. Fails
+    /// if that registry does not exist.
     pub async fn resolve(client: &Client, image: &str) -> Result<Self> {
         if has_registry(image)? {
             return Ok(Self(image.to_owned()));
         }
         let registry = cluster_registry(client).await;
-        let registry = registry.with_context(|| format!("{image} names no registry"))?;
+        let registry = registry.with_context(|| format!("{image} does not specify a registry"))?;
         Self::qualify(&registry, image)
     }
 
-    /// The name in the cluster's own registry if there is one, and if the image's name says no other.
+    /// Returns the reference in the cluster registry, or `None` if there is no cluster registry or `image` specifies a
+    /// different one.
     pub async fn in_cluster_registry(client: &Client, image: &str) -> Result<Option<Self>> {
         let registry = call!(client, get_registry, GetRegistryRequest {})?.registry;
         match registry {
@@ -46,13 +48,13 @@ impl RegistryRef {
 
     fn qualify(registry: &ClusterRegistry, image: &str) -> Result<Self> {
         let image = ImageRef::parse(image)?;
-        let host = registry.hosts.first().context("the registry has no name")?;
+        let host = registry.hosts.first().context("cluster registry has no hostname")?;
         let tag = image.tag.as_deref().unwrap_or("latest");
         Ok(Self(format!("{host}/{}:{tag}", image.familiar_name())))
     }
 }
 
-/// Whether a name says the registry, be it Docker Hub.
+/// Returns whether `image` explicitly specifies a registry, including Docker Hub.
 fn has_registry(image: &str) -> Result<bool> {
     let parsed = ImageRef::parse(image)?;
     Ok(image.starts_with(&format!("{}/", parsed.domain)))

@@ -1,5 +1,5 @@
-//! A user's registry credentials, stored where Docker stores them: in `config.json` of `$DOCKER_CONFIG` or `~/.docker`, or
-//! with the credential helpers that this file names. A login with either command line is valid for both.
+//! Docker-compatible credential storage: `config.json` in `$DOCKER_CONFIG` or `~/.docker`, or the credential helpers
+//! configured in that file. Credentials are shared with the Docker CLI.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -15,34 +15,35 @@ use swarm_api::RegistryAuth;
 
 use super::{DOCKER_HUB, parse_host};
 
-/// Docker's key for the login at Docker Hub.
+/// Key under which Docker stores Docker Hub credentials.
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
-/// The user name with which credential helpers mark an identity token.
+/// Username that credential helpers use to mark an identity token.
 const TOKEN_USER: &str = "<token>";
-/// The answer of credential helpers that have no login, which is part of their protocol.
+/// Response defined by the credential helper protocol for missing credentials.
 const NOT_FOUND: &str = "credentials not found in native keychain";
 
-/// The content of the file.
+/// Credential store backed by Docker's `config.json`.
 pub struct Credentials {
     path: PathBuf,
     config: Map<String, Value>,
 }
 
-/// Where a login is stored.
+/// Storage location of saved credentials.
 #[derive(Debug, PartialEq)]
 pub enum StorageLocation {
-    /// In plain text in this file.
+    /// Unencrypted, in the file at this path.
     File(PathBuf),
-    /// With the credential helper of this name.
+    /// In the named credential helper.
     Helper(String),
 }
 
 impl Credentials {
-    /// Reads the user's credentials; there are none without a file.
+    /// Loads the user's configuration file. A missing file is treated as empty.
     pub fn open() -> Result<Self> {
         let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
         let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
-        let dir = dir.context("neither DOCKER_CONFIG nor HOME says where credentials are kept")?;
+        let dir =
+            dir.context("failed to locate credentials: neither DOCKER_CONFIG nor HOME is set")?;
         Self::load(dir.join("config.json"))
     }
 
@@ -53,15 +54,15 @@ impl Credentials {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => b"{}".to_vec(),
             Err(error) => {
-                return Err(error).with_context(|| format!("cannot read {}", path.display()));
+                return Err(error).with_context(|| format!("failed to read {}", path.display()));
             }
         };
         let config = serde_json::from_slice(&text);
-        let config = config.with_context(|| format!("{} is no valid JSON", path.display()))?;
+        let config = config.with_context(|| format!("{} is not valid JSON", path.display()))?;
         Ok(Self { path, config })
     }
 
-    /// The login at `registry`, if there is one.
+    /// Returns the credentials for `registry`, if any.
     pub fn get(&self, registry: &str) -> Result<Option<RegistryAuth>> {
         if let Some(helper) = self.helper(registry) {
             return get_from_helper(&helper, registry);
@@ -79,7 +80,7 @@ impl Credentials {
                 STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let pair = decoded.as_deref().and_then(|decoded| decoded.split_once(':'));
             let (user, password) = pair.with_context(|| {
-                format!("the login at {registry} in {} is damaged", self.path.display())
+                format!("invalid credentials for {registry} in {}", self.path.display())
             })?;
             user.clone_into(&mut auth.username);
             password.trim_end_matches('\0').clone_into(&mut auth.password);
@@ -88,7 +89,7 @@ impl Credentials {
         Ok((!empty).then_some(auth))
     }
 
-    /// Stores a login, and returns where.
+    /// Stores the credentials and returns their location.
     pub fn store(&mut self, auth: &RegistryAuth) -> Result<StorageLocation> {
         if let Some(helper) = self.helper(&auth.registry) {
             let payload = json!({
@@ -100,13 +101,13 @@ impl Credentials {
         }
         let encoded = STANDARD.encode(format!("{}:{}", auth.username, auth.password));
         let auths = self.config.entry("auths").or_insert_with(|| json!({}));
-        let auths = auths.as_object_mut().context("\"auths\" is no object")?;
+        let auths = auths.as_object_mut().context("\"auths\" is not an object")?;
         auths.insert(server_key(&auth.registry).to_owned(), json!({ "auth": encoded }));
         self.write()?;
         Ok(StorageLocation::File(self.path.clone()))
     }
 
-    /// Removes a login; false if there was none.
+    /// Removes the credentials for `registry`. Returns whether any existed.
     pub fn remove(&mut self, registry: &str) -> Result<bool> {
         let mut existed = false;
         if let Some(helper) = self.helper(registry) {
@@ -134,7 +135,7 @@ impl Credentials {
             .or_else(|| auths.iter().find(|(key, _)| matches_host(key)).map(|e| e.1))
     }
 
-    /// The helper for this registry, or for all.
+    /// Returns the credential helper for `registry`, falling back to `credsStore`.
     fn helper(&self, registry: &str) -> Option<String> {
         let helpers = self.config.get("credHelpers").and_then(Value::as_object);
         let specific = helpers.and_then(|helpers| {
@@ -144,13 +145,13 @@ impl Credentials {
         (!helper.is_empty()).then(|| helper.to_owned())
     }
 
-    /// Replaces the file atomically. If it is a link, its target is replaced.
+    /// Writes the file atomically. If the path is a symlink, its target is replaced.
     fn write(&self) -> Result<()> {
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let write = || -> Result<()> {
-            let dir = path.parent().context("it has no folder")?;
+            let dir = path.parent().context("path has no parent directory")?;
             fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            // The file is readable only by its owner from the beginning.
+            // The temporary file is created with owner-only permissions.
             let mut file = tempfile::NamedTempFile::new_in(dir)?;
             serde_json::to_writer_pretty(&mut file, &self.config)?;
             file.write_all(b"\n")?;
@@ -158,11 +159,11 @@ impl Credentials {
             file.persist(&path)?;
             Ok(())
         };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        write().with_context(|| format!("failed to write {}", path.display()))
     }
 }
 
-/// How Docker names the registry in its file and to helpers.
+/// Returns the key that Docker uses for the registry in `config.json` and with credential helpers.
 fn server_key(registry: &str) -> &str {
     if registry == DOCKER_HUB { DOCKER_HUB_KEY } else { registry }
 }
@@ -170,7 +171,7 @@ fn server_key(registry: &str) -> &str {
 fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
     let Some(response) = run_helper(helper, "get", server_key(registry))? else { return Ok(None) };
     let response: Value = serde_json::from_str(&response)
-        .with_context(|| format!("docker-credential-{helper} answers no valid JSON"))?;
+        .with_context(|| format!("docker-credential-{helper} returned invalid JSON"))?;
     let field = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
     let (username, secret) = (field("Username"), field("Secret"));
     let registry = registry.to_owned();
@@ -180,7 +181,8 @@ fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>>
     }))
 }
 
-/// Runs a credential helper as Docker does: the verb as argument, the input on stdin. `None` if it has no login.
+/// Runs a credential helper with `action` as its argument and `input` on stdin. Returns `None` if the helper has no
+/// matching credentials.
 fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>> {
     let binary = format!("docker-credential-{helper}");
     let run = || -> std::io::Result<std::process::Output> {
@@ -191,12 +193,12 @@ fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>>
             .stderr(Stdio::piped())
             .spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
-            // A helper that ends without reading reports its error by its exit code.
+            // If the helper exits without reading, its exit code reports the error.
             let _ = stdin.write_all(input.as_bytes());
         }
         child.wait_with_output()
     };
-    let output = run().with_context(|| format!("cannot run {binary}"))?;
+    let output = run().with_context(|| format!("failed to run {binary}"))?;
     let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if output.status.success() {
         return Ok(Some(stdout));
@@ -206,7 +208,7 @@ fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>>
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let reason = if stdout.is_empty() { stderr.trim() } else { &stdout };
-    bail!("{binary} {action} failed: {}", reason.lines().next().unwrap_or("it says no reason"))
+    bail!("{binary} {action} failed: {}", reason.lines().next().unwrap_or("unknown error"))
 }
 
 #[cfg(test)]
@@ -268,7 +270,7 @@ mod tests {
         assert_eq!(credentials.get("empty.example").unwrap(), None);
         fs::write(&path, "{").unwrap();
         let error = Credentials::load(path).err().unwrap().to_string();
-        assert!(error.ends_with("config.json is no valid JSON"), "{error}");
+        assert!(error.ends_with("config.json is not valid JSON"), "{error}");
     }
 
     #[test]
@@ -278,7 +280,7 @@ mod tests {
         fs::write(&path, r#"{"credHelpers": {"r.example": "no-such-helper"}}"#).unwrap();
         let credentials = Credentials::load(path).unwrap();
         let error = credentials.get("r.example").unwrap_err().to_string();
-        assert_eq!(error, "cannot run docker-credential-no-such-helper");
+        assert_eq!(error, "failed to run docker-credential-no-such-helper");
         assert_eq!(credentials.get("other.example").unwrap(), None);
     }
 }

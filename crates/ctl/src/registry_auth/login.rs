@@ -11,24 +11,24 @@ use super::{blocking, parse_host};
 use crate::client::{Client, local_response};
 use crate::{input, output, terminal};
 
-/// Flags of `login`.
+/// Options for `login`.
 #[derive(Args)]
 pub struct LoginFlags {
-    /// User name
+    /// Username
     #[arg(short, long)]
     username: Option<String>,
-    /// Password; others on this machine may see it there: better use --password-stdin
+    /// Password (visible to other local users; prefer --password-stdin)
     #[arg(short, long, conflicts_with = "password_stdin")]
     password: Option<String>,
     /// Take the password from stdin
     #[arg(long, requires = "username")]
     password_stdin: bool,
-    /// Registry; Docker Hub if none is given
+    /// Registry server (default: Docker Hub)
     #[arg(value_name = "SERVER", default_value = "")]
     server: String,
 }
 
-/// Leaves the password out.
+/// Omits the password.
 impl std::fmt::Debug for LoginFlags {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LoginFlags").field("server", &self.server).finish_non_exhaustive()
@@ -36,12 +36,12 @@ impl std::fmt::Debug for LoginFlags {
 }
 
 impl LoginFlags {
-    /// Lets the connected node check the login at the registry, then stores it.
+    /// Verifies the credentials through the connected node, then stores them.
     pub async fn run(self, client: &Client) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let (username, password) = self.credentials().await?;
         if username.is_empty() || password.is_empty() {
-            bail!("a user name and a password are needed");
+            bail!("username and password are required");
         }
         let auth = RegistryAuth { registry, username, password, ..RegistryAuth::default() };
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
@@ -50,14 +50,15 @@ impl LoginFlags {
             blocking(move || Credentials::open()?.store(&auth)).await?
         {
             output::diagnostic(format_args!(
-                "warning: the password is kept unencrypted in {}; a credential helper avoids that",
+                "warning: your password is stored unencrypted in {}; configure a credential \
+                 helper to remove this warning",
                 path.display()
             ));
         }
         Ok(output::line("Login Succeeded")?)
     }
 
-    /// Asks for missing parts if there is a terminal.
+    /// Returns the username and password, prompting for missing values if stdin is a terminal.
     async fn credentials(self) -> Result<(String, String)> {
         if self.password_stdin {
             let password = String::from_utf8(input::read("-").await?)?;
@@ -65,7 +66,10 @@ impl LoginFlags {
             return Ok((self.username.unwrap_or_default(), password));
         }
         if (self.username.is_none() || self.password.is_none()) && !io::stdin().is_terminal() {
-            bail!("there is no terminal to ask at: give --username and --password-stdin");
+            bail!(
+                "cannot perform an interactive login without a terminal: use --username and \
+                 --password-stdin"
+            );
         }
         blocking(move || {
             let username = match self.username {

@@ -7,16 +7,16 @@ use super::credentials::Credentials;
 use super::{blocking, parse_host};
 use crate::output;
 
-/// Flags of `logout`.
+/// Options for `logout`.
 #[derive(Args, Debug)]
 pub struct LogoutFlags {
-    /// Registry; Docker Hub if none is given
+    /// Registry server (default: Docker Hub)
     #[arg(value_name = "SERVER", default_value = "")]
     server: String,
 }
 
 impl LogoutFlags {
-    /// Removes this user's login. Logins that the cluster stores with services stay.
+    /// Removes the user's stored credentials. Credentials stored with services in the cluster are not affected.
     pub async fn run(self) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let name = registry.clone();

@@ -8,30 +8,30 @@ use crate::client::{Client, call};
 use crate::error::reject_unsupported;
 use crate::{input, labels, output};
 
-/// Data must be smaller than this, in bytes.
+/// Exclusive upper limit on the data size, in bytes.
 pub const MAX_DATA_SIZE: usize = 500 * 1024;
 
-/// Flags of `secret create`.
+/// Options for `secret create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Label; repeatable
+    /// Secret labels
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     #[arg(short, long, hide = true)]
     driver: Option<String>,
-    /// "golang": the data is a template that is filled in for each task
+    /// Template driver ("golang" expands the data as a template for each task)
     #[arg(long, value_name = "DRIVER")]
     template_driver: Option<String>,
-    /// Name
+    /// Secret name
     #[arg(value_name = "SECRET")]
     name: String,
-    /// File with the data; "-" is stdin
+    /// File to read the secret from, or "-" for STDIN
     #[arg(value_name = "FILE|-")]
     file: Option<String>,
 }
 
 impl CreateFlags {
-    /// Makes the secret and shows its id.
+    /// Creates the secret and prints its ID.
     pub async fn run(self, client: &Client) -> Result<()> {
         reject_unsupported("--driver", self.driver.is_some())?;
         swarm_api::name::validate_file(&self.name)?;

@@ -9,18 +9,18 @@ use crate::client::{Client, call};
 use crate::inspect::PrettyFlags;
 use swarm_docker_types::time::rfc3339;
 
-/// Flags of `secret inspect`.
+/// Options for `secret inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     page: PrettyFlags,
-    /// Secrets
+    /// Secret names or IDs
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the secrets.
+    /// Prints detailed information on each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut secrets, mut errors) = (Vec::new(), Vec::new());
         for secret in self.secrets {

@@ -25,10 +25,10 @@ const COLUMNS: &[Column] = &[
 
 const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &[])]);
 
-/// Flags of `secret ls`.
+/// Options for `secret ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only secrets with this; repeatable
+    /// Filter output based on conditions provided
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists secrets.
+    /// Lists the secrets that match the filters.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         let request = ListSecretsRequest { filters: filters.request() };

@@ -8,16 +8,16 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments of `secret rm`.
+/// Arguments for `secret rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Secrets
+    /// Secret names or IDs
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<String>,
 }
 
 impl RmFlags {
-    /// Removes the secrets.
+    /// Removes each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for secret in self.secrets {

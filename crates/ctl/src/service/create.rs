@@ -24,76 +24,76 @@ enum Mode {
     GlobalJob,
 }
 
-/// Flags of `service create`.
+/// Options for `service create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// Name; a random one if none is given
+    /// Service name (default: randomly generated)
     #[arg(long)]
     name: Option<String>,
-    /// A number of tasks, or one on every node; those of a job run to their end
+    /// Service mode
     #[arg(long, value_enum, default_value = "replicated")]
     mode: Mode,
-    /// Label of the service; repeatable
+    /// Service labels
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Label of the containers; repeatable
+    /// Container labels
     #[arg(long, value_name = "KEY=VALUE")]
     container_label: Vec<String>,
-    /// Environment variable; repeatable
+    /// Set environment variables
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// File with environment variables; repeatable
+    /// Read in a file of environment variables
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Mount, as type=volume|bind|tmpfs,source=…,target=…; repeatable
+    /// Attach a filesystem mount to the service (format: type=volume|bind|tmpfs,source=...,target=...)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount: Vec<Mount>,
-    /// Network, as NAME or name=…,alias=…; repeatable
+    /// Network attachments (format: NAME or name=...,alias=...)
     #[arg(long, value_name = "NETWORK")]
     network: Vec<String>,
-    /// Port, as [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or published=…,target=…,protocol=…,
-    /// mode=ingress|host|local,host_ip=…,name=…,proxy=v2; repeatable
+    /// Publish a port as a node port (format: [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or
+    /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional host_ip=...,name=...,proxy=v2)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Secret, as NAME or source=…,target=…,uid=…,gid=…,mode=…; repeatable
+    /// Specify secrets to expose to the service (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
-    /// Config, as NAME or source=…,target=…,uid=…,gid=…,mode=…; repeatable
+    /// Specify configs to expose to the service (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
     #[arg(long, value_name = "CONFIG")]
     config: Vec<String>,
-    /// What nodes must be, as node.role==manager; repeatable
+    /// Placement constraints (e.g. "node.role==manager")
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Vec<String>,
-    /// How to spread tasks, as spread=node.labels.KEY; repeatable
+    /// Add a placement preference (format: spread=node.labels.KEY)
     #[arg(long, value_name = "PREFERENCE")]
     placement_pref: Vec<String>,
-    /// Countable resource that a node must have left, as KIND=N; repeatable
+    /// Reserve user-defined resources
     #[arg(long, value_name = "KIND=N")]
     generic_resource: Vec<String>,
-    /// Further group of the process; repeatable
+    /// Set one or more supplementary user groups for the container
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
-    /// DNS server; repeatable
+    /// Set custom DNS servers
     #[arg(long, value_name = "IP")]
     dns: Vec<String>,
-    /// DNS option; repeatable
+    /// Set DNS options
     #[arg(long, value_name = "OPTION")]
     dns_option: Vec<String>,
-    /// DNS search domain; repeatable
+    /// Set custom DNS search domains
     #[arg(long, value_name = "DOMAIN")]
     dns_search: Vec<String>,
-    /// Line of /etc/hosts; repeatable
+    /// Set one or more custom host-to-IP mappings
     #[arg(long, value_name = "NAME:IP")]
     host: Vec<String>,
-    /// Kernel setting; repeatable
+    /// Sysctl options
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl: Vec<String>,
-    /// Limit of the process; repeatable
+    /// Ulimit options
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit: Vec<String>,
     #[command(flatten)]
     shared: SharedFlags,
-    /// Image, and what it runs in place of its own command
+    /// Image to run, optionally followed by a command that overrides its default
     #[arg(
         value_name = "IMAGE [COMMAND] [ARG]",
         required = true,
@@ -104,7 +104,7 @@ pub struct CreateFlags {
 }
 
 impl CreateFlags {
-    /// The spec for the flags. Its image is not pinned yet.
+    /// Builds the service spec from the options. The image is not yet pinned to a digest.
     pub fn spec(&self) -> Result<ServiceSpec> {
         let name = match &self.name {
             Some(name) => name.clone(),
@@ -193,7 +193,7 @@ impl CreateFlags {
         Ok(container)
     }
 
-    /// Makes the service, shows its id and waits until it runs.
+    /// Creates the service, prints its ID and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut spec = self.spec()?;
         self.shared.warn_ignored_options()?;
@@ -214,7 +214,7 @@ impl CreateFlags {
             return Ok(());
         }
         let response = call!(client, create_service, request)?;
-        // The warning comes last, because a refused service does not need it.
+        // Warn only after the manager has accepted the service.
         if !pinned {
             image::warn_unpinned(&image);
         }
@@ -229,7 +229,7 @@ impl CreateFlags {
     }
 }
 
-/// Refuses two secrets, configs or mounts with the same path.
+/// Fails if two secrets, configs or mounts have the same target path.
 pub fn check_unique_targets(container: &ContainerSpec) -> Result<()> {
     let secrets = container.secrets.iter().map(|s| (s.secret_name.as_str(), s.file.as_ref()));
     lists::ensure_unique_targets("secret", secrets)?;

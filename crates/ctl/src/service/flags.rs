@@ -1,5 +1,5 @@
-//! Flags that `service create` and `service update` share. Each given flag replaces its part of the spec. Lists, which the
-//! two commands treat differently, are in [`lists`].
+//! Options shared by `service create` and `service update`. Each specified option replaces the corresponding part of the
+//! spec. List options differ between the two commands; see [`lists`].
 
 mod autoscale;
 mod container;
@@ -22,16 +22,16 @@ use swarm_api::{
 use crate::labels;
 use crate::progress::{TimeoutFlag, WaitOptions};
 
-/// How a service's name resolves.
+/// Value of `--endpoint-mode`.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 pub enum EndpointModeFlag {
-    /// To one address, balanced over the tasks
+    /// Resolve the service name to a load-balanced virtual IP
     Vip,
-    /// To the addresses of all tasks
+    /// Resolve the service name to the addresses of all tasks
     Dnsrr,
 }
 
-/// Flags of both commands.
+/// Options shared by `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct SharedFlags {
     #[command(flatten)]
@@ -50,53 +50,52 @@ pub struct SharedFlags {
     job: job::JobFlags,
     #[command(flatten)]
     unsupported: unsupported::UnsupportedFlags,
-    /// Number of tasks; of a job: that are to complete
+    /// Number of tasks (for a job, the number of completions)
     #[arg(long, value_name = "N")]
     pub replicas: Option<u64>,
-    /// Number of tasks by their load, as min=2,max=10,cpu=70%[,cooldown=1m]; "off" for no more. CPU is
-    /// of what a task reserves, or else of its limit, or else of one CPU
+    /// Scale the service based on CPU load (format: min=2,max=10,cpu=70%[,cooldown=1m], or "off"). The percentage is
+    /// relative to the task's CPU reservation, or its limit, or one CPU if neither is set
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
     autoscale: Option<autoscale::Rule>,
-    /// Most tasks on one node; 0 is no limit
+    /// Maximum number of tasks per node (0 = unlimited)
     #[arg(long, value_name = "N")]
     replicas_max_per_node: Option<u64>,
-    /// Never run a task twice, also while nodes cannot reach each other: a node that is cut off ends
-    /// its task after 15s, and only then another starts
+    /// Never run two instances of a task, even during a network partition. An isolated node stops its task after 15s,
+    /// before the replacement starts
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     singleton: Option<bool>,
-    /// Tasks of a higher priority are placed first, and may displace others if the cluster permits it (see
-    /// 'update --preemption'); 0 is that of most services
+    /// Scheduling priority (default 0). Higher-priority tasks are scheduled first and can preempt other tasks if enabled
+    /// (see 'update --preemption')
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// How the service's name resolves
+    /// Endpoint mode
     #[arg(long, value_enum)]
     endpoint_mode: Option<EndpointModeFlag>,
-    /// Which task gets a new connection: round-robin (default), random or source-hash
+    /// Load balancing policy ("round-robin", "random", "source-hash") (default "round-robin")
     #[arg(long, value_name = "POLICY", value_parser = parse_lb_policy)]
     lb_policy: Option<LbPolicy>,
-    /// Silence after which a TCP connection to the service is reset, as 2h30m; 0 is the default,
-    /// five days
+    /// Reset TCP connections to the service after this idle time, e.g. 2h30m (0 for the default of 5 days)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     idle_timeout: Option<Duration>,
-    /// Log driver
+    /// Logging driver for the service
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Option of the log driver; repeatable
+    /// Logging driver options
     #[arg(long, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
-    /// Give the login at the image's registry ('swarmctl login') to the nodes that run the service
+    /// Send registry authentication details to swarm agents (see 'swarmctl login')
     #[arg(long)]
     pub with_registry_auth: bool,
-    /// Let every node look the image up by itself
+    /// Do not resolve the image digest; each node resolves the image independently
     #[arg(long)]
     pub no_resolve_image: bool,
-    /// Change nothing: show where tasks would go, or why they would not run
+    /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not wait until the tasks run
+    /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
-    /// Wait without showing progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -104,23 +103,23 @@ pub struct SharedFlags {
 }
 
 impl SharedFlags {
-    /// Whether to return at once.
+    /// Returns whether `--detach` is set.
     pub fn is_detached(&self) -> bool {
         self.detach.unwrap_or(false)
     }
 
-    /// How to wait for the tasks.
+    /// Returns the options for waiting on convergence.
     pub fn wait_options(&self) -> WaitOptions {
         self.timeout.options(self.quiet)
     }
 
-    /// Whether none of the flags changes a spec.
+    /// Returns whether none of the specified options modifies the spec.
     pub fn has_no_spec_changes(&self) -> bool {
         let SharedFlags { detach, quiet, dry_run, timeout, .. } = *self;
         *self == SharedFlags { detach, quiet, dry_run, timeout, ..SharedFlags::default() }
     }
 
-    /// Warns of log options that have no effect.
+    /// Prints a warning for each log option that has no effect.
     pub fn warn_ignored_options(&self) -> Result<()> {
         let name = self.log_driver.clone().unwrap_or_default();
         let driver = LogDriver { name, options: labels::parse(&self.log_opt)? };
@@ -130,7 +129,7 @@ impl SharedFlags {
         Ok(())
     }
 
-    /// Writes the given flags into `spec`.
+    /// Applies the specified options to `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.unsupported.check()?;
         self.apply_mode(spec)?;
@@ -147,7 +146,7 @@ impl SharedFlags {
             let options = labels::parse(&self.log_opt)?;
             task.log_driver = Some(LogDriver { name: driver.clone(), options });
         } else if !self.log_opt.is_empty() {
-            bail!("--log-opt needs --log-driver");
+            bail!("--log-opt requires --log-driver");
         }
         let container = container_mut(task);
         self.container.apply(container)?;
@@ -187,8 +186,8 @@ impl SharedFlags {
     }
 }
 
-/// Sets the number of tasks; false if the service's mode has none. A job whose tasks may all run at the same time keeps
-/// that property.
+/// Sets the replica count. Returns `false` if the service mode has no replica count. A job that allows all of its tasks
+/// to run concurrently continues to do so.
 pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> bool {
     match &mut spec.mode {
         Some(service_spec::Mode::Replicated(mode)) => mode.replicas = replicas,
@@ -203,26 +202,26 @@ pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> bool {
     true
 }
 
-/// A value of `--lb-policy`.
+/// Parses the value of `--lb-policy`.
 fn parse_lb_policy(text: &str) -> Result<LbPolicy> {
     match text {
         "round-robin" => Ok(LbPolicy::RoundRobin),
         "random" => Ok(LbPolicy::Random),
         "source-hash" => Ok(LbPolicy::SourceHash),
         "least-conn" => bail!(
-            "least-conn is not built: the kernel's packet filter, which shares connections out, \
-             does not count them by backend; use round-robin, random or source-hash"
+            "least-conn is not supported because the kernel packet filter does not track \
+             connection counts per backend; use round-robin, random or source-hash"
         ),
-        _ => bail!("want round-robin, random or source-hash"),
+        _ => bail!("expected round-robin, random or source-hash"),
     }
 }
 
-/// The spec's task, created if missing.
+/// Returns the task spec, inserting a default if it is missing.
 pub fn task_mut(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.get_or_insert_default()
 }
 
-/// The task's container, created if missing.
+/// Returns the container spec, inserting a default if it is missing.
 pub fn container_mut(task: &mut TaskSpec) -> &mut ContainerSpec {
     task.container.get_or_insert_default()
 }

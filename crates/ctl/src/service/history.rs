@@ -1,4 +1,4 @@
-//! `swarmctl service history`: the versions that `service rollback --to` goes back to.
+//! `swarmctl service history`: lists the versions available to `service rollback --to`.
 
 use std::time::SystemTime;
 
@@ -17,18 +17,18 @@ use swarm_docker_types::history::{Version, versions};
 const COLUMNS: &[Column] =
     &[("VERSION", "Version"), ("SINCE", "Since"), ("IMAGE", "Image"), ("CHANGED", "Changed")];
 
-/// Flags of `service history`.
+/// Options for `service history`.
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
     #[command(flatten)]
     list: ListFlags,
-    /// Service
+    /// Service name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
 }
 
 impl HistoryFlags {
-    /// Lists the versions, the present one first.
+    /// Lists the versions of the service, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let service = find(client, &self.service).await?;
         let rows = rows(&service, SystemTime::now());

@@ -1,4 +1,4 @@
-//! Pins a service's image to a digest when the service is created or its image changes, so that all nodes run the same one.
+//! Pins a service image to a digest on creation or image change, so that all nodes run the same image.
 
 use anyhow::Result;
 use swarm_api::image::ImageRef;
@@ -8,7 +8,7 @@ use super::flags::{container_mut, task_mut};
 use crate::client::{Client, local_response};
 use crate::{output, registry_auth};
 
-/// An image with its digest and platforms, from its registry or the connected node.
+/// An image digest and its platforms, resolved from a registry or the connected node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PinnedImage {
     reference: String,
@@ -22,7 +22,7 @@ impl From<ResolveImageResponse> for PinnedImage {
 }
 
 impl PinnedImage {
-    /// The image as a stored spec has it.
+    /// Returns the image and platforms stored in `spec`.
     pub fn from_spec(spec: &ServiceSpec) -> Option<Self> {
         let task = spec.task.as_ref()?;
         let reference = task.container.as_ref()?.image.clone();
@@ -30,7 +30,7 @@ impl PinnedImage {
         Some(PinnedImage { reference, platforms })
     }
 
-    /// Writes reference and platforms into `spec`.
+    /// Sets the image reference and platforms in `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) {
         let task = task_mut(spec);
         container_mut(task).image.clone_from(&self.reference);
@@ -40,7 +40,7 @@ impl PinnedImage {
     }
 }
 
-/// The image of a spec, for changes.
+/// Returns a mutable reference to the image of `spec`.
 pub fn image_mut(spec: &mut ServiceSpec) -> &mut String {
     &mut container_mut(task_mut(spec)).image
 }
@@ -64,8 +64,8 @@ pub async fn resolve_local(client: &Client, image: &str) -> Option<PinnedImage> 
     Some(client.images().resolve_image(request).await.ok()?.into_inner().into())
 }
 
-/// Like [`look_up`], for an update of `service`. The service keeps its image if that has the same name and this client would not
-/// be allowed to select it.
+/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image, the service keeps
+/// its current image, provided that the name is the same.
 pub async fn resolve_for_update(
     client: &Client,
     service: &str,
@@ -86,7 +86,7 @@ pub async fn resolve_for_update(
     current.filter(is_same).map(Some).ok_or(denied)
 }
 
-/// Prints Docker's warning about an image without digest.
+/// Prints Docker's warning for an image that could not be pinned.
 pub fn warn_unpinned(image: &str) {
     output::diagnostic(format_args!(
         "image {image} could not be accessed on a registry to record\nits digest. Each node will \
@@ -95,8 +95,8 @@ pub fn warn_unpinned(image: &str) {
     ));
 }
 
-/// Pins the image of `spec` and returns whether that succeeded. Otherwise the image gets at least its tag, and the caller
-/// warns the user.
+/// Pins the image of `spec` and returns whether it was resolved. If not, the default tag is added and the caller should
+/// warn the user.
 pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
     let image = image_mut(spec).clone();
     let pinned = resolve(client, &image).await?;
@@ -107,7 +107,7 @@ pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
     Ok(pinned.is_some())
 }
 
-/// Adds `:latest` to an image without tag.
+/// Appends `:latest` to an untagged image.
 pub fn add_default_tag(spec: &mut ServiceSpec) {
     let image = image_mut(spec);
     if let Ok(parsed) = ImageRef::parse(image) {

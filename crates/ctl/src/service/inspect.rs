@@ -20,18 +20,18 @@ use crate::client::{Client, call};
 use crate::error::is_not_found;
 use crate::inspect::PrettyFlags;
 
-/// Flags of `service inspect`.
+/// Options for `service inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     page: PrettyFlags,
-    /// Services
+    /// Service names or IDs
     #[arg(value_name = "SERVICE", required = true)]
     services: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the services.
+    /// Prints detailed information on each service.
     pub async fn run(self, client: &Client) -> Result<()> {
         let (mut services, mut errors) = (Vec::new(), Vec::new());
         for reference in &self.services {
@@ -50,12 +50,12 @@ impl InspectFlags {
     }
 }
 
-/// The lines of a readable page.
+/// Lines of `--pretty` output.
 struct PrettyOutput(Vec<String>);
 
 impl PrettyOutput {
     fn line(&mut self, label: &str, value: impl std::fmt::Display) {
-        // The values form one column after the longest label.
+        // Align the values in one column.
         self.0.push(format!("{:<16}{value}", format!("{label}:")));
     }
 
@@ -139,7 +139,7 @@ fn write_job(out: &mut PrettyOutput, service: &Service) {
             text += &format!(": {}", run.message);
         }
         if run.skipped > 0 {
-            text += &format!(" ({} runs left out meanwhile)", run.skipped);
+            text += &format!(" ({} runs skipped)", run.skipped);
         }
         out.0.push(text);
     }
@@ -234,7 +234,7 @@ fn write_endpoint(out: &mut PrettyOutput, service: &Service) {
     if let Some(idle) = endpoint_spec.and_then(|e| e.idle_timeout.as_ref()) {
         out.line("Idle Timeout", format!("{}s", idle.seconds));
     }
-    // Ports in host mode are only in the spec, because nodes bind them.
+    // Host-mode ports appear only in the spec because nodes bind them directly.
     let host_ports = endpoint_spec.into_iter().flat_map(|e| &e.ports);
     let host_ports = host_ports.filter(|p| p.mode() == PublishMode::Host);
     let allocated = endpoint.ports.iter().filter(|p| p.mode() == PublishMode::Ingress);

@@ -1,7 +1,7 @@
-//! `swarmctl service logs`: shows the output of a service's tasks, or of one task, from all nodes: whole lines, ordered by
-//! time.
+//! `swarmctl service logs`: prints the logs of a service or task from all nodes, as complete lines in timestamp order.
 //!
-//! [`reading`] reads and shows it, also for `stack logs`; [`names`] says whose a line is, and [`lines`] puts them in order.
+//! [`reader`] streams and prints the logs (also for `stack logs`), [`prefix`] formats the task and node names, and
+//! [`buffer`] reorders the lines.
 
 mod buffer;
 mod prefix;
@@ -20,44 +20,44 @@ use crate::error::is_not_found;
 
 pub use reader::{LogSource, read};
 
-/// Flags of `service logs`.
+/// Options for `service logs`.
 #[derive(Args, Debug, Default)]
 pub struct LogsFlags {
     #[command(flatten)]
     pub read: ReadFlags,
-    /// Service or task
+    /// Name or ID of a service or task
     #[arg(value_name = "SERVICE|TASK")]
     pub reference: String,
 }
 
-/// Which lines are read, and how they are shown.
+/// Options that select and format log lines.
 #[derive(Args, Debug, Default)]
 pub struct ReadFlags {
-    /// Go on with what is written from now on
+    /// Follow log output
     #[arg(short, long)]
     pub follow: bool,
-    /// Only from a time (2026-01-02T15:04:05Z) or age (10m) on
+    /// Show logs since timestamp (e.g. "2026-01-02T15:04:05Z") or relative (e.g. "10m" for 10 minutes)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Number of last lines per task, or "all"
+    /// Number of lines to show from the end of each task's logs, or "all"
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub tail: String,
-    /// Also of tasks in whose place others are by now
+    /// Include logs of tasks that have been replaced
     #[arg(short, long)]
     all: bool,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
-    /// Show ids in place of names
+    /// Do not map IDs to names in output
     #[arg(long)]
     no_resolve: bool,
-    /// Show ids in full
+    /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Leave task ids out
+    /// Do not include task IDs in output
     #[arg(long)]
     no_task_ids: bool,
-    /// Show only what was written
+    /// Do not prefix lines with task and node names
     #[arg(long)]
     pub raw: bool,
     #[arg(long, hide = true)]
@@ -65,14 +65,14 @@ pub struct ReadFlags {
 }
 
 impl ReadFlags {
-    /// What the managers are asked for.
+    /// Converts the options to the `LogOptions` of a request.
     pub fn options(&self) -> Result<LogOptions> {
         crate::error::reject_unsupported("--details", self.details)?;
         let tail = match self.tail.as_str() {
             "all" => -1,
             number => match number.parse::<i64>() {
                 Ok(lines) => lines,
-                Err(_) => bail!("invalid --tail \"{number}\": use a number or \"all\""),
+                Err(_) => bail!("invalid --tail \"{number}\": expected a number or \"all\""),
             },
         };
         let now = SystemTime::now();
@@ -83,7 +83,7 @@ impl ReadFlags {
 }
 
 impl LogsFlags {
-    /// Shows the logs, and reports on stderr which could not be read.
+    /// Prints the logs. Read errors are reported on stderr.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.read.options()?;
         let (selector, tty) = select(client, &self.reference).await?;
@@ -94,7 +94,7 @@ impl LogsFlags {
     }
 }
 
-/// Whether the tasks of a service have a terminal.
+/// Returns whether the tasks of the service have a TTY.
 pub fn has_tty(service: &Service) -> bool {
     is_tty(service.task_spec())
 }
@@ -103,7 +103,7 @@ fn is_tty(task: Option<&TaskSpec>) -> bool {
     task.and_then(|task| task.container.as_ref()).is_some_and(|container| container.tty)
 }
 
-/// The tasks to read, and whether they have a terminal.
+/// Resolves `reference` to a log selector. Also returns whether the selected tasks have a TTY.
 async fn select(client: &Client, reference: &str) -> Result<(LogSelector, bool)> {
     match find(client, reference).await {
         Ok(service) => {

@@ -1,4 +1,4 @@
-//! `swarmctl service ls`; `stack services` shows the same table.
+//! `swarmctl service ls`. The table is shared with `stack services`.
 
 use anyhow::Result;
 use clap::Args;
@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     ("PORTS", "Ports"),
 ];
 
-/// Keys by which services are filtered.
+/// Supported service filters.
 pub const FILTERS: FilterKeys = FilterKeys(&[
     ("id", &[]),
     ("label", &[]),
@@ -32,10 +32,10 @@ pub const FILTERS: FilterKeys = FilterKeys(&[
     ("runtime", &["container", "plugin"]),
 ]);
 
-/// Flags of `service ls`.
+/// Options for `service ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only services with this; repeatable
+    /// Filter output based on conditions provided
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]
@@ -43,13 +43,13 @@ pub struct LsFlags {
 }
 
 impl LsFlags {
-    /// Lists services.
+    /// Lists the services that match the filters.
     pub async fn run(self, client: &Client) -> Result<()> {
         print(client, &self.filter, &self.list, |_| true).await.map(drop)
     }
 }
 
-/// Shows the services that pass the filters and `keep`, and returns their number.
+/// Prints the services that match the filters and `predicate`. Returns their number.
 pub async fn print(
     client: &Client,
     filter: &[Filter],
@@ -67,7 +67,7 @@ pub async fn print(
     services.retain(|s| {
         predicate(s)
             && filters.allows("mode", |mode_name| mode_name == s.mode_name())
-            // Plugins run in no service here.
+            // Plugin services are not supported.
             && filters.allows("runtime", |runtime| runtime == "container")
             && filters.labels_match("label", s.labels())
     });
@@ -93,7 +93,7 @@ fn row(service: &Service, counts: Option<&ServiceCounts>) -> Value {
     })
 }
 
-/// Running tasks of those that are wanted.
+/// Formats the `REPLICAS` column as running/desired.
 pub fn replicas(service: &Service, counts: Option<&ServiceCounts>) -> String {
     let counts = counts.cloned().unwrap_or_default();
     let placement = service.task_spec().and_then(|task| task.placement.as_ref());

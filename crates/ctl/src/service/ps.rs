@@ -9,12 +9,12 @@ use crate::client::Client;
 use crate::error::{is_not_found, join_errors};
 use crate::tasks::{self, TaskFlags};
 
-/// Flags of `service ps`.
+/// Options for `service ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]
     tasks: TaskFlags,
-    /// Services
+    /// Service names or IDs
     #[arg(value_name = "SERVICE", required = true)]
     services: Vec<String>,
 }

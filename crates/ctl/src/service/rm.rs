@@ -8,16 +8,16 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments of `service rm`.
+/// Arguments for `service rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Services
+    /// Service names or IDs
     #[arg(value_name = "SERVICE", required = true)]
     services: Vec<String>,
 }
 
 impl RmFlags {
-    /// Removes the services.
+    /// Removes each service.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for service in self.services {

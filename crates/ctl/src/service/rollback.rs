@@ -11,31 +11,30 @@ use crate::output;
 use crate::progress::{self, TimeoutFlag, WaitOptions, WaitTarget};
 use crate::retry::Retry;
 
-/// Flags of `service rollback`.
+/// Options for `service rollback`.
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
-    /// Version to go back to, as 'service history' shows them; without it, the spec before the last
-    /// change. The number of tasks stays as it is
+    /// Version to restore, as listed by 'service history' (default: the previous spec). The replica count is preserved
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
-    /// Change nothing: show where tasks would go, or why they would not run
+    /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait until the tasks run
+    /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
-    /// Wait without showing progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     timeout: TimeoutFlag,
-    /// Service
+    /// Service name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
 }
 
 impl RollbackFlags {
-    /// Rolls the service back and waits for it.
+    /// Rolls back the service and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.timeout.options(self.quiet);
         let (to, detached) = (self.to.unwrap_or(0), self.detach.unwrap_or(false));
@@ -47,7 +46,7 @@ impl RollbackFlags {
     }
 }
 
-/// Rolls back to the version `to`, and waits for it. For 0, the present spec and the one before it are exchanged.
+/// Rolls back to version `to` and waits for convergence. Version 0 swaps the current and previous specs.
 pub async fn roll_back(
     client: &Client,
     reference: &str,
@@ -65,7 +64,7 @@ pub async fn roll_back(
     progress::wait(client, vec![target], options).await
 }
 
-/// Has the managers roll a service back.
+/// Starts a rollback, retrying on version conflicts.
 pub async fn start(client: &Client, reference: &str, to: u64) -> Result<UpdateResult> {
     let mut service = find(client, reference).await?;
     let mut retry = Retry::new();
@@ -78,19 +77,18 @@ pub async fn start(client: &Client, reference: &str, to: u64) -> Result<UpdateRe
             Err(error) => retry.backoff(error, format_args!("service {reference}")).await?,
         }
         let current = find(client, reference).await?;
-        // A change of the spec by somebody else must not be undone unseen. Other changes only concern the progress of an
-        // update.
+        // Do not silently revert a concurrent spec change. Any other change only reflects update progress and is safe to retry.
         if current.spec != service.spec {
             bail!(
-                "somebody else has just changed service {reference}: look at 'swarmctl service \
-                 history {reference}', then run the command again"
+                "service {reference} was modified concurrently: check 'swarmctl service history \
+                 {reference}' and try again"
             );
         }
         service = current;
     }
 }
 
-/// The request for a rollback to the version `to`, or to the last one for 0.
+/// Builds the request to roll back to version `to`, or to the previous spec if `to` is 0.
 pub fn request(service: &Service, to: u64) -> Result<UpdateServiceRequest> {
     if to == 0 && service.previous_spec.is_none() {
         bail!("service {} does not have a previous spec", service.spec_name());

@@ -12,18 +12,18 @@ use crate::error::join_errors;
 use crate::output;
 use crate::progress::{self, TimeoutFlag, WaitTarget};
 
-/// Flags of `service scale`.
+/// Options for `service scale`.
 #[derive(Args, Debug)]
 pub struct ScaleFlags {
-    /// Change nothing: show where tasks would go, or why they would not run
+    /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait until the tasks run
+    /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
     #[command(flatten)]
     timeout: TimeoutFlag,
-    /// Services and how many tasks each is to have
+    /// Services and their desired replica counts
     #[arg(value_name = "SERVICE=N", required = true, value_parser = parse)]
     services: Vec<(String, u64)>,
 }
@@ -32,12 +32,12 @@ fn parse(text: &str) -> std::result::Result<(String, u64), String> {
     let parsed = text.split_once('=').and_then(|(name, n)| Some((name, n.parse().ok()?)));
     match parsed {
         Some((name, replicas)) if !name.is_empty() => Ok((name.to_owned(), replicas)),
-        _ => Err("use SERVICE=NUMBER".into()),
+        _ => Err("expected SERVICE=NUMBER".into()),
     }
 }
 
 impl ScaleFlags {
-    /// Scales the services and waits for all of them.
+    /// Scales the services and waits for them to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.dry_run {
             let mut changes = Vec::new();
@@ -68,7 +68,7 @@ impl ScaleFlags {
             errors.push(error);
         }
         match errors.len() {
-            // A single error keeps its exit code.
+            // Preserve the exit code of a single error.
             1 => errors.pop().map_or(Ok(()), Err),
             _ => join_errors(errors),
         }

@@ -1,4 +1,4 @@
-//! `swarmctl service stats`: what services use, now and over some time.
+//! `swarmctl service stats`: current and historical resource usage of services.
 
 use std::collections::BTreeSet;
 
@@ -26,24 +26,24 @@ const HISTORY_COLUMNS: &[Column] = &[
     ("REPLICAS", "Replicas"),
     ("CPU %", "CPUPerc"),
     ("MEAN / MAX", "CPUSpan"),
-    ("COURSE", "CPUCourse"),
+    ("TREND", "CPUCourse"),
     ("MEM USAGE", "MemUsage"),
     ("MEAN / MAX", "MemSpan"),
     ("NET I/O", "NetIO"),
 ];
 
-/// Flags of `service stats`.
+/// Options for `service stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
     #[command(flatten)]
     usage: UsageFlags,
-    /// Services; all if none is named
+    /// Service names or IDs (default: all services)
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
 impl StatsFlags {
-    /// Shows the sums of the services' tasks.
+    /// Prints the resource usage of each service, summed over its tasks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut selected_ids = BTreeSet::new();
         for reference in &self.services {

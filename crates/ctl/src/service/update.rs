@@ -19,19 +19,19 @@ use crate::dry_run::{self, Change};
 use crate::progress::{self, WaitTarget};
 use crate::{output, registry_auth};
 
-/// Flags of `service update`. All `--X-add` and `--X-rm` are repeatable.
+/// Options for `service update`. All `--X-add` and `--X-rm` options are repeatable.
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
-    /// New image
+    /// Service image tag
     #[arg(long)]
     image: Option<String>,
-    /// New arguments, with shell quoting
+    /// Service command args, using shell quoting
     #[arg(long, allow_hyphen_values = true)]
     args: Option<String>,
-    /// Replace all tasks even if nothing changed; a job runs again
+    /// Force update even if no changes require it (reruns a job)
     #[arg(long)]
     force: bool,
-    /// Go back to the spec before the last update
+    /// Roll back to the previous specification
     #[arg(long)]
     rollback: bool,
     #[command(flatten)]
@@ -40,71 +40,71 @@ pub struct UpdateFlags {
     advanced: AdvancedListFlags,
     #[command(flatten)]
     shared: SharedFlags,
-    /// Service
+    /// Service name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
 }
 
-/// Lists that people change often.
+/// Commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
 struct ListFlags {
-    /// Add or change a label of the service
+    /// Add or update a service label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
-    /// Remove a label of the service
+    /// Remove a label by its key
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Add or change a label of the containers
+    /// Add or update a container label
     #[arg(long, value_name = "KEY=VALUE")]
     container_label_add: Vec<String>,
-    /// Remove a label of the containers
+    /// Remove a container label by its key
     #[arg(long, value_name = "KEY")]
     container_label_rm: Vec<String>,
-    /// Add or change an environment variable
+    /// Add or update an environment variable
     #[arg(long, value_name = "KEY[=VALUE]")]
     env_add: Vec<String>,
     /// Remove an environment variable
     #[arg(long, value_name = "KEY")]
     env_rm: Vec<String>,
-    /// Add or change a mount
+    /// Add or update a mount on a service
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount_add: Vec<Mount>,
-    /// Remove the mount at a target
+    /// Remove a mount by its target path
     #[arg(long, value_name = "TARGET")]
     mount_rm: Vec<String>,
-    /// Attach to a network
+    /// Add a network
     #[arg(long, value_name = "NETWORK")]
     network_add: Vec<String>,
-    /// Detach from a network
+    /// Remove a network
     #[arg(long, value_name = "NETWORK")]
     network_rm: Vec<String>,
-    /// Publish a port
+    /// Add or update a published port
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
-    /// Publish a target port no more
+    /// Remove a published port by its target port
     #[arg(long, value_name = "TARGET[/PROTOCOL]")]
     publish_rm: Vec<String>,
-    /// Add a secret
+    /// Add a secret to the service
     #[arg(long, value_name = "SECRET")]
     secret_add: Vec<String>,
     /// Remove a secret
     #[arg(long, value_name = "SECRET")]
     secret_rm: Vec<String>,
-    /// Add a config
+    /// Add a config to the service
     #[arg(long, value_name = "CONFIG")]
     config_add: Vec<String>,
     /// Remove a config
     #[arg(long, value_name = "CONFIG")]
     config_rm: Vec<String>,
-    /// Add a constraint
+    /// Add a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_add: Vec<String>,
-    /// Remove a constraint
+    /// Remove a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<String>,
 }
 
-/// Lists that people change rarely.
+/// Less commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
 struct AdvancedListFlags {
     /// Add a placement preference
@@ -113,22 +113,22 @@ struct AdvancedListFlags {
     /// Remove a placement preference
     #[arg(long, value_name = "PREFERENCE")]
     placement_pref_rm: Vec<String>,
-    /// Reserve a countable resource
+    /// Add a generic resource
     #[arg(long, value_name = "KIND=N")]
     generic_resource_add: Vec<String>,
-    /// Reserve a countable resource no more
+    /// Remove a generic resource
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
-    /// Add a group
+    /// Add a supplementary user group to the container
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Remove a group
+    /// Remove a supplementary user group from the container
     #[arg(long, value_name = "GROUP")]
     group_rm: Vec<String>,
-    /// Add a DNS server
+    /// Add a custom DNS server
     #[arg(long, value_name = "IP")]
     dns_add: Vec<String>,
-    /// Remove a DNS server
+    /// Remove a custom DNS server
     #[arg(long, value_name = "IP")]
     dns_rm: Vec<String>,
     /// Add a DNS option
@@ -137,28 +137,28 @@ struct AdvancedListFlags {
     /// Remove a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
-    /// Add a DNS search domain
+    /// Add a custom DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     dns_search_add: Vec<String>,
     /// Remove a DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     dns_search_rm: Vec<String>,
-    /// Add a line of /etc/hosts
+    /// Add a custom host-to-IP mapping
     #[arg(long, value_name = "NAME:IP")]
     host_add: Vec<String>,
-    /// Remove lines of /etc/hosts
+    /// Remove a custom host-to-IP mapping
     #[arg(long, value_name = "NAME[:IP]")]
     host_rm: Vec<String>,
-    /// Add or change a kernel setting
+    /// Add or update a sysctl option
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl_add: Vec<String>,
-    /// Remove a kernel setting
+    /// Remove a sysctl option
     #[arg(long, value_name = "KEY")]
     sysctl_rm: Vec<String>,
-    /// Add or change a limit of the process
+    /// Add or update a ulimit option
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit_add: Vec<String>,
-    /// Remove a limit of the process
+    /// Remove a ulimit option
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
 }
@@ -257,7 +257,7 @@ impl AdvancedListFlags {
 }
 
 impl UpdateFlags {
-    /// Writes all flags but the networks, whose names the manager must resolve first, into `spec`.
+    /// Applies all options to `spec` except the networks, which must first be resolved to IDs by the manager.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.lists.apply(spec)?;
         let task = task_mut(spec);
@@ -275,7 +275,7 @@ impl UpdateFlags {
         self.shared.apply(spec)
     }
 
-    /// Whether `--rollback` has no other flags beside it.
+    /// Returns whether no option that conflicts with `--rollback` is specified.
     pub fn is_only_rollback(&self) -> bool {
         self.lists == ListFlags::default()
             && self.advanced == AdvancedListFlags::default()
@@ -285,7 +285,7 @@ impl UpdateFlags {
             && !self.force
     }
 
-    /// The login at the registry of the service's image, if the cluster should store it.
+    /// Returns the credentials for the image's registry if `--with-registry-auth` is set.
     async fn registry_auth(&self, client: &Client) -> Result<Option<RegistryAuth>> {
         if !self.shared.with_registry_auth {
             return Ok(None);
@@ -300,7 +300,7 @@ impl UpdateFlags {
         registry_auth::auth_for(&image).await
     }
 
-    /// Changes the service and waits until it runs as asked.
+    /// Updates the service and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.shared.wait_options();
         if self.rollback {
@@ -331,7 +331,7 @@ impl UpdateFlags {
             }
             networks.apply(task_mut(spec))
         };
-        // The warning comes last, because a refused update does not need it.
+        // Warn only after the manager has accepted the update.
         let warn = || {
             if let (Some(image), None, false) = (&self.image, &pinned, self.shared.no_resolve_image)
             {
@@ -350,7 +350,7 @@ impl UpdateFlags {
         warn();
         print_warnings(&warnings);
         output::line(&self.service)?;
-        // A change of a scheduled job concerns its next run.
+        // An update to a scheduled job takes effect on its next run.
         if self.shared.is_detached() || (is_scheduled(&service) && !self.force) {
             return Ok(());
         }
@@ -359,7 +359,7 @@ impl UpdateFlags {
     }
 }
 
-/// Networks of the flags, by id.
+/// Networks to add and remove, resolved to IDs.
 struct NetworkChanges {
     added: Vec<swarm_api::NetworkAttachmentConfig>,
     removed: Vec<String>,
@@ -390,7 +390,7 @@ impl NetworkChanges {
     }
 }
 
-/// The id that a spec names the network by. Predefined networks are not stored, so their name is used.
+/// Resolves a network to the ID used in a spec. Predefined networks are not stored and are referenced by name.
 async fn resolve_network_id(client: &Client, network: &str) -> Result<String> {
     if swarm_api::name::is_node_network(network) {
         return Ok(network.to_owned());
@@ -405,7 +405,7 @@ mod tests {
 
     use super::*;
 
-    /// A file that is gone with its test.
+    /// A file that is removed on drop.
     struct TempFile(std::path::PathBuf);
 
     impl Drop for TempFile {
@@ -417,14 +417,14 @@ mod tests {
     #[tokio::test]
     async fn predefined_networks_skip_lookup() {
         let socket = TempFile(std::env::temp_dir().join(swarm_api::id::random_id()));
-        // Nobody answers there.
+        // This listener never responds.
         let _listener = tokio::net::UnixListener::bind(&socket.0).unwrap();
         let target = crate::target::Target::from_host(&format!("unix://{}", socket.0.display()));
         let client = Client::connect(&target).await.unwrap();
         for name in ["host", "bridge", "none"] {
             let lookup =
                 tokio::time::timeout(Duration::from_secs(10), resolve_network_id(&client, name));
-            assert_eq!(lookup.await.expect("it asks nobody").unwrap(), name);
+            assert_eq!(lookup.await.expect("lookup should not contact the daemon").unwrap(), name);
         }
     }
 }

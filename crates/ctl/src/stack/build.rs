@@ -1,5 +1,5 @@
-//! Builds the images of a stack on the connected node. If the cluster has a registry, they go there, and all nodes pull them;
-//! else the other nodes fetch them from this one.
+//! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if one exists;
+//! otherwise other nodes fetch them from this node.
 
 use anyhow::{Context, Result};
 use swarm_api::ServiceSpec;
@@ -13,7 +13,8 @@ use crate::output;
 use crate::registry_auth::RegistryRef;
 use crate::service::image::{image_mut, resolve_local};
 
-/// Builds what the file says how to build, and writes the results into `specs`, which are in the order of the stack.
+/// Builds each service that has a `build` section and pins the result in `specs`, which must be in the order of
+/// `stack.services`.
 pub async fn build_images(
     client: &Client,
     stack: &Stack,
@@ -30,15 +31,15 @@ pub async fn build_images(
         output::line(format_args!("Building image {name}"))?;
         let error_context = || {
             let path = format!("services.{}.build", service.key);
-            stack.diagnostic(path, "the image could not be built".to_owned()).to_string()
+            stack.diagnostic(path, "failed to build image".to_owned()).to_string()
         };
         build_flags(build, &name).build(client, output_mode).await.with_context(error_context)?;
         if let Some(push_ref) = &push_ref {
             push(&Engine::new(client, None), push_ref, output_mode).await?;
         }
         let built = resolve_local(client, &name).await;
-        built.with_context(|| format!("{name} was built, and is not there"))?.apply(spec);
-        // The next deployment compares it with what it has built itself.
+        built.with_context(|| format!("image {name} not found after build"))?.apply(spec);
+        // The next deployment compares this label with its own build result.
         let pinned = image_mut(spec).clone();
         let annotations = spec.annotations.get_or_insert_default();
         annotations.labels.insert(IMAGE_LABEL.to_owned(), pinned);

@@ -6,22 +6,22 @@ use clap::Args;
 use super::{environment, read_sources, report_warnings};
 use crate::output;
 
-/// Flags of `stack config`.
+/// Options for `stack config`.
 #[derive(Args, Debug)]
 pub struct ConfigFlags {
-    /// Compose file; "-" is stdin; repeatable, later ones add to earlier ones
+    /// Path to a Compose file, or "-" to read from stdin (later files are merged over earlier ones)
     #[arg(short, long, value_name = "FILE|-", required = true)]
     compose_file: Vec<String>,
-    /// Leave variables as they are written
+    /// Skip interpolation and output only the merged config
     #[arg(long)]
     skip_interpolation: bool,
-    /// Refuse the files if there is anything to warn of
+    /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
 }
 
 impl ConfigFlags {
-    /// Prints the merged file. This needs no daemon.
+    /// Prints the merged Compose file. Does not require a daemon.
     pub async fn run(self) -> Result<()> {
         let sources = read_sources(&self.compose_file).await?;
         let rendered = swarm_compose::render(&sources, &environment(), !self.skip_interpolation)?;

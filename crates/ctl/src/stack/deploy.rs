@@ -1,4 +1,4 @@
-//! `swarmctl stack deploy`: creates, updates or keeps the objects in the compose files, and waits for the services.
+//! `swarmctl stack deploy`: creates or updates the objects defined in the Compose files and waits for the services to converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,53 +25,53 @@ use crate::{labels, output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 enum ResolveImage {
-    /// At every deploy
+    /// Resolve on every deployment
     Always,
-    /// When the file names another image than before
+    /// Resolve only if the image in the Compose file has changed
     Changed,
-    /// Not at all
+    /// Never query the registry
     Never,
 }
 
-/// Flags of `stack deploy`.
+/// Options for `stack deploy`.
 #[derive(Args, Debug)]
 pub struct DeployFlags {
-    /// Compose file; "-" is stdin; repeatable, later ones add to earlier ones
+    /// Path to a Compose file, or "-" to read from stdin (later files are merged over earlier ones)
     #[arg(short, long, value_name = "FILE|-", required_unless_present = "second")]
     compose_file: Vec<String>,
-    /// Remove services of the stack that the files do not have
+    /// Prune services that are no longer referenced
     #[arg(long)]
     prune: bool,
-    /// When to look up the digest of an image
+    /// Query the registry to resolve image digest and supported platforms
     #[arg(long, value_enum, default_value = "always")]
     resolve_image: ResolveImage,
-    /// Change nothing: show where tasks would go, or why they would not run
+    /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     dry_run: bool,
-    /// Build nothing: use the images as they are
+    /// Do not build images before deploying
     #[arg(long)]
     no_build: bool,
-    /// Treat the files as untrusted: they cannot read other local files or the environment
+    /// Treat the Compose files as untrusted: deny access to other local files and the environment
     #[arg(long)]
     isolated: bool,
-    /// Do not wait until the services run
+    /// Exit immediately instead of waiting for the stack services to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
     #[command(flatten)]
     timeout: TimeoutFlag,
-    /// Refuse the files if there is anything to warn of, such as a key without effect
+    /// Treat warnings, such as ignored keys, as errors
     #[arg(long)]
     strict: bool,
-    /// Wait without showing progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Give the logins at the images' registries ('swarmctl login') to the nodes that run the services
+    /// Send registry authentication details to swarm agents (see 'swarmctl login')
     #[arg(long)]
     with_registry_auth: bool,
-    /// Stack
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
-    /// Catches a file name that is given without `-c`.
+    /// Captures a file name passed without `-c`, for a more helpful error.
     #[arg(hide = true)]
     second: Option<String>,
 }
@@ -80,7 +80,10 @@ impl DeployFlags {
     /// Deploys the stack.
     pub async fn run(self, client: &Client) -> Result<()> {
         if let Some(second) = &self.second {
-            bail!("one stack is wanted, and its files after -c: -c {} {second}", self.stack);
+            bail!(
+                "expected exactly one stack name; specify Compose files with -c: -c {} {second}",
+                self.stack
+            );
         }
         validate_name(&self.stack)?;
         let sources = read_sources(&self.compose_file).await?;
@@ -123,7 +126,7 @@ impl DeployFlags {
         progress::wait(client, targets, self.timeout.options(self.quiet)).await
     }
 
-    /// Removes, creates and changes services in one transaction, because they may exchange names and ports.
+    /// Removes, creates and updates services in a single transaction, because names and ports may move between services.
     async fn apply_services(
         &self,
         client: &Client,
@@ -177,12 +180,12 @@ impl DeployFlags {
     }
 }
 
-/// The wanted services of a stack.
+/// Desired services of a stack.
 struct DesiredServices<'a> {
     specs: Vec<ServiceSpec>,
-    /// The objects in the cluster before the deployment.
+    /// Cluster objects before the deployment.
     existing: &'a ExistingObjects,
-    /// Ids of the services that need no change.
+    /// IDs of the services that are already up to date.
     unchanged: BTreeSet<String>,
 }
 
@@ -226,11 +229,11 @@ async fn apply_resources(client: &Client, plan: &Plan<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Digests of the stack's images.
+/// Resolves and caches image digests for a deployment.
 struct ImageResolver<'a> {
     client: &'a Client,
     mode: ResolveImage,
-    /// Digests that were looked up, by name.
+    /// Resolution results by image name.
     cache: BTreeMap<String, Option<PinnedImage>>,
 }
 
@@ -247,8 +250,8 @@ impl ImageResolver<'_> {
         Ok(())
     }
 
-    /// Pins the image. `before` is the service's present digest if its file still names the same image: it stays if the
-    /// registry cannot be reached, or if this client is not allowed to select the image.
+    /// Pins the image of `spec`. `current` is the service's existing digest if the Compose file still names the same
+    /// image. It is retained if the registry is unreachable or this client is not allowed to use the image.
     async fn pin(&mut self, spec: &mut ServiceSpec, current: Option<PinnedImage>) -> Result<()> {
         let should_resolve = match self.mode {
             ResolveImage::Always => true,
@@ -280,7 +283,7 @@ impl ImageResolver<'_> {
     }
 }
 
-/// The stored image of the service, if the file names the same one as when it was stored.
+/// Returns the service's stored image if the Compose file names the same image as in the last deployment.
 fn unchanged_image(spec: &ServiceSpec, existing: &ExistingObjects) -> Option<PinnedImage> {
     let desired = spec.annotations.as_ref()?;
     let stored = existing.services.iter().find(|s| s.spec_name() == desired.name)?;

@@ -1,5 +1,5 @@
-//! Removes versions of a stack's configs and secrets that cannot be used again. Each change of a file's data creates
-//! another version, and managers keep all of them in memory.
+//! Garbage-collects unused versions of a stack's configs and secrets. Every data change creates a new version, and
+//! managers keep all versions in memory.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,8 @@ enum Kind {
     Secret,
 }
 
-/// The versions of earlier deployments. `stack` has the names of the files, not yet those of versions.
+/// Returns the versions created by earlier deployments. `stack` must still have the original names, before rotation adds
+/// version suffixes.
 pub fn versions(stack: &Stack, existing: &ExistingObjects) -> Vec<Version> {
     let configs = stack.configs.iter().filter(|c| !c.external).map(|c| &c.name);
     let secrets = stack.secrets.iter().filter(|s| !s.external).map(|s| &s.name);
@@ -52,8 +53,8 @@ fn versions_of_kind<'a, T: Stored>(
     in_stack.map(|o| Version { kind, id: o.id().to_owned(), name: o.name().to_owned() }).collect()
 }
 
-/// Removes `versions` that are not part of `stack` now, and that no service uses, could be rolled back to, or has a task
-/// with. Failures are only reported, because the next deployment tries again.
+/// Removes the `versions` that are not referenced by `stack`, a service, a rollback target or an active task. Errors are
+/// only printed, because the next deployment retries.
 pub async fn remove(client: &Client, stack: &Stack, mut versions: Vec<Version>) {
     versions.retain(|version| match version.kind {
         Kind::Config => stack.configs.iter().all(|config| config.name != version.name),
@@ -63,7 +64,9 @@ pub async fn remove(client: &Client, stack: &Stack, mut versions: Vec<Version>) 
         return;
     }
     if let Err(error) = remove_unused(client, stack, versions).await {
-        output::diagnostic(format_args!("old versions of configs and secrets stay: {error:#}"));
+        output::diagnostic(format_args!(
+            "failed to remove old config and secret versions: {error:#}"
+        ));
     }
 }
 
@@ -76,7 +79,7 @@ async fn remove_unused(
     retain_unused(&mut versions, services.iter().flat_map(service_references));
     let in_stack = services.iter().filter(|service| stack_name(*service) == Some(&stack.name));
     let service_ids: Vec<String> = in_stack.map(|service| service.id.clone()).collect();
-    // Without service ids the request would return the tasks of all services.
+    // An empty ID list would match the tasks of all services.
     if !versions.is_empty() && !service_ids.is_empty() {
         let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
         let tasks = call!(client, list_tasks, request)?.tasks;
@@ -94,11 +97,9 @@ async fn remove_unused(
         match result {
             Ok(()) => {
                 let kind = if kind == Kind::Config { "config" } else { "secret" };
-                output::diagnostic(format_args!(
-                    "Removed {kind} {name}: no service uses it any more"
-                ));
+                output::diagnostic(format_args!("Removed unused {kind} {name}"));
             }
-            // It was removed, or is used again.
+            // Already removed, or in use again.
             Err(error) if is_not_found(&error) || is_in_use(&error) => {}
             Err(error) => return Err(error),
         }
@@ -111,14 +112,14 @@ fn retain_unused<'a>(versions: &mut Vec<Version>, used: impl Iterator<Item = &'a
     versions.retain(|version| !used.contains(version.id.as_str()));
 }
 
-/// Ids of secrets and configs that a service uses in its present spec, or in one that it can be rolled back to.
+/// Returns the secret and config IDs referenced by the service's current spec or any of its rollback targets.
 fn service_references(service: &Service) -> impl Iterator<Item = &str> {
     let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
     let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
     specs.filter_map(|spec| spec.task.as_ref()?.container.as_ref()).flat_map(container_references)
 }
 
-/// Ids of secrets and configs that an unfinished task uses.
+/// Returns the secret and config IDs referenced by a task, unless it has terminated.
 fn task_references(task: &Task) -> impl Iterator<Item = &str> {
     let spec = task.spec.as_ref().filter(|_| !task.is_terminal());
     spec.and_then(|spec| spec.container.as_ref()).into_iter().flat_map(container_references)
@@ -137,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// With one config and one secret.
+    /// Returns a task spec that references one config and one secret.
     fn template(config: &str, secret: &str) -> TaskSpec {
         let config = ConfigReference { config_id: config.into(), ..ConfigReference::default() };
         let secret = SecretReference { secret_id: secret.into(), ..SecretReference::default() };

@@ -1,4 +1,4 @@
-//! `swarmctl stack logs`: what all services of a stack have written, in one order.
+//! `swarmctl stack logs`: prints the merged logs of all services in a stack.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,23 +15,23 @@ use crate::client::Client;
 use crate::output;
 use crate::service::logs::{LogSource, ReadFlags, has_tty, read};
 
-/// New services that wait until their logs are read. It takes a moment only.
+/// Capacity of the channel for newly created services, which are consumed promptly.
 const CHANNEL_CAPACITY: usize = 16;
-/// Between two attempts to hear of new services.
+/// Delay before reopening the service watch.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Flags of `stack logs`.
+/// Options for `stack logs`.
 #[derive(Args, Debug)]
 pub struct LogsFlags {
     #[command(flatten)]
     read: ReadFlags,
-    /// Stack
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
 }
 
 impl LogsFlags {
-    /// Shows the logs. Services that come while they are followed are followed too.
+    /// Prints the logs. In follow mode, services added to the stack are included.
     pub async fn run(self, client: &Client) -> Result<()> {
         let options = self.read.options()?;
         validate_name(&self.stack)?;
@@ -39,13 +39,13 @@ impl LogsFlags {
         if services.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }
-        // Each service has the same colour every time.
+        // Sort so that each service is assigned a stable color.
         services.sort_by(|a, b| a.spec_name().cmp(b.spec_name()));
         let seen_ids: BTreeSet<String> =
             services.iter().map(|service| service.id.clone()).collect();
         services.retain(|service| is_readable(service, self.read.raw));
         if services.is_empty() {
-            bail!("no service of stack {} can be read without --raw", self.stack);
+            bail!("all services in stack {} have a TTY: use --raw to read their logs", self.stack);
         }
         let (sender, later) = mpsc::channel(CHANNEL_CAPACITY);
         let watcher = ServiceWatcher { stack: self.stack, seen_ids, include_tty: self.read.raw };
@@ -59,17 +59,20 @@ impl LogsFlags {
     }
 }
 
-/// Terminals write more than lines. A service that has one is left out unless that is wanted.
+/// Returns whether to include the logs of `service`. TTY output is not line oriented, so such services are skipped with
+/// a warning unless `include_tty` is set.
 fn is_readable(service: &Service, include_tty: bool) -> bool {
     let skip = has_tty(service) && !include_tty;
     if skip {
         let name = service.spec_name();
-        output::diagnostic(format_args!("warning: {name} has a terminal: its logs need --raw"));
+        output::diagnostic(format_args!(
+            "warning: skipping {name}: logs of a TTY service require --raw"
+        ));
     }
     !skip
 }
 
-/// Services that the stack gets later.
+/// Watches for services that are added to a stack.
 struct ServiceWatcher {
     stack: String,
     seen_ids: BTreeSet<String>,
@@ -77,14 +80,14 @@ struct ServiceWatcher {
 }
 
 impl ServiceWatcher {
-    /// Tells their ids until nobody listens.
+    /// Sends the ID of each new service until the receiver is dropped.
     async fn run(mut self, client: Client, sender: mpsc::Sender<String>) {
         let selectors = vec![WatchSelector { kind: Kind::Service.into(), ..Default::default() }];
         let request = WatchRequest { selectors, ..WatchRequest::default() };
         loop {
             if let Ok(changes) = client.watch().watch(request.clone()).await {
                 let mut changes = changes.into_inner();
-                // The first message comes at once: it says from when on all changes are told.
+                // The first message arrives immediately and marks the start of the watch.
                 while let Ok(Some(_)) = changes.message().await {
                     for service in
                         list_stack_services(&client, &self.stack).await.unwrap_or_default()

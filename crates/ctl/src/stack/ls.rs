@@ -14,7 +14,7 @@ use crate::natural_sort::natural_cmp;
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 
-/// Flags of `stack ls`.
+/// Options for `stack ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! Plans a deployment by comparing the stack of a compose file with the cluster. Pure. Everything that can be refused is
-//! refused here, before anything is changed.
+//! Plans a deployment by comparing a Compose stack with the cluster state. Performs no I/O. Conflicts are detected here,
+//! before any change is applied.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use swarm_compose::{Stack, StackConfig, StackNetwork, StackSecret};
 use super::stack_name;
 use crate::error::join_errors;
 
-/// The present objects of the cluster.
+/// Objects that currently exist in the cluster.
 #[derive(Debug, Default)]
 pub struct ExistingObjects {
     /// All networks.
@@ -25,20 +25,20 @@ pub struct ExistingObjects {
     pub services: Vec<Service>,
 }
 
-/// The changes of networks, secrets and configs, and the services to remove.
+/// Planned network, secret and config changes, and the services to prune.
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
-    /// Services that the file no longer has, if they are to be removed.
+    /// Services to remove because they are no longer in the Compose file.
     pub prune: Vec<&'a Service>,
     /// New networks.
     pub networks: Vec<&'a StackNetwork>,
     /// New secrets.
     pub secrets: Vec<&'a StackSecret>,
-    /// Existing secrets, whose labels are updated.
+    /// Existing secrets that need a label update.
     pub existing_secrets: Vec<(&'a StackSecret, &'a Secret)>,
     /// New configs.
     pub configs: Vec<&'a StackConfig>,
-    /// Existing configs, whose labels are updated.
+    /// Existing configs that need a label update.
     pub existing_configs: Vec<(&'a StackConfig, &'a Config)>,
 }
 
@@ -46,7 +46,7 @@ fn find_by_name<'a, T: Stored>(objects: &'a [T], name: &str) -> Option<&'a T> {
     objects.iter().find(|o| o.name() == name)
 }
 
-/// Makes the plan, or fails with everything that prevents it.
+/// Builds the plan. Fails with a list of all conflicts and missing external objects.
 pub fn build<'a>(stack: &'a Stack, existing: &'a ExistingObjects, prune: bool) -> Result<Plan<'a>> {
     let mut plan = Plan::default();
     let mut errors = Vec::new();
@@ -60,8 +60,8 @@ pub fn build<'a>(stack: &'a Stack, existing: &'a ExistingObjects, prune: bool) -
             && stack_name(current) != Some(&stack.name)
         {
             let message = format!(
-                "service {name} exists and does not belong to stack {}: remove it, or choose \
-                 another stack name",
+                "service {name} already exists and does not belong to stack {}: remove it or \
+                 use a different stack name",
                 stack.name
             );
             errors.push(Error::msg(stack.diagnostic(format!("services.{}", service.key), message)));
@@ -87,7 +87,7 @@ fn plan_networks<'a>(
             None if !network.external => plan.networks.push(network),
             None if name::is_node_network(name) => {}
             None => errors.push(missing_external(stack, "network", &network.key, name)),
-            // Whoever has made it would be among the services of this stack.
+            // Reusing the network would expose this stack's services to the stack that created it.
             Some(current) if !network.external => {
                 if let Some(owner) = stack_name(current).filter(|owner| *owner != stack.name) {
                     let message = format!(
@@ -144,18 +144,18 @@ fn plan_configs<'a>(
     }
 }
 
-/// The error for an external object that the cluster does not have.
+/// Returns the error for an external object that does not exist.
 fn missing_external(stack: &Stack, kind: &str, key: &str, name: &str) -> Error {
     let file = if kind == "network" { "" } else { " FILE" };
     let message = format!(
-        "{kind} \"{name}\" is declared as external, but could not be found: make it with 'swarmctl \
-         {kind} create {name}{file}' before the stack is deployed"
+        "{kind} \"{name}\" is declared as external, but could not be found: create it with \
+         'swarmctl {kind} create {name}{file}' before the stack is deployed"
     );
     Error::msg(stack.diagnostic(format!("{kind}s.{key}"), message))
 }
 
-/// The existing service that `wanted` updates, if there is one. Its count of forced updates is kept, as its tasks would be
-/// replaced otherwise. So is the number of tasks if the cluster scales the service.
+/// Returns the existing service that `desired` updates, if any. Copies its force-update counter into `desired` to avoid
+/// replacing its tasks, and its replica count if the service is autoscaled.
 pub fn merge_existing<'a>(
     desired: &mut ServiceSpec,
     existing: &'a ExistingObjects,

@@ -8,12 +8,12 @@ use super::{list_stack_services, validate_name};
 use crate::client::Client;
 use crate::tasks::{self, TaskFlags};
 
-/// Flags of `stack ps`.
+/// Options for `stack ps`.
 #[derive(Args, Debug)]
 pub struct PsFlags {
     #[command(flatten)]
     tasks: TaskFlags,
-    /// Stack
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
 }

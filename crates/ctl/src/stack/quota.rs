@@ -1,4 +1,4 @@
-//! `swarmctl stack quota`: lists, sets and removes the resource limits for operators.
+//! `swarmctl stack quota`: lists, sets and removes resource quotas for operators.
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     ("SIZE", "Size"),
 ];
 
-/// Commands on stack quotas.
+/// Subcommands of `swarmctl stack quota`.
 #[derive(Subcommand, Debug)]
 pub enum QuotaCommand {
     /// List quotas with their usage
@@ -43,12 +43,12 @@ pub struct Target {
     /// Select the default for all stacks instead of one stack
     #[arg(long)]
     default: bool,
-    /// Stack
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: Option<String>,
 }
 
-/// Flags of `stack quota set`.
+/// Options for `stack quota set`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct SetFlags {

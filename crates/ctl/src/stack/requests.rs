@@ -1,5 +1,5 @@
-//! The requests of a deployment. The managers first try all of them on a copy of the cluster, in the same order, so that a
-//! stack is refused as a whole before anything is changed.
+//! Builds the requests of a deployment. The managers first simulate all requests in order on a copy of the cluster
+//! state, so that an invalid stack is rejected before anything changes.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use swarm_compose::{StackConfig, StackNetwork, StackSecret};
 use super::plan::{self, ExistingObjects, Plan};
 use crate::dry_run::{self, Change};
 
-/// Bytes of secrets and configs in one dry run. Managers read requests of up to 8 MiB, which also contain labels.
+/// Maximum size of secret and config data in one dry run. Managers accept requests of up to 8 MiB, including labels.
 const MAX_BATCH_BYTES: usize = 4 << 20;
-/// Placeholder for the data of a secret or config where only its name matters.
+/// Placeholder data for secrets and configs when only the name is relevant.
 const PLACEHOLDER_DATA: &[u8] = b"-";
 
 pub fn remove_service(service: &Service) -> RemoveServiceRequest {
@@ -31,7 +31,7 @@ pub fn create_secret(new: &StackSecret) -> CreateSecretRequest {
     CreateSecretRequest { spec: Some(new.spec.clone()) }
 }
 
-/// The request that sets the labels. It contains the data, which the manager compares with its own.
+/// Builds the request that updates a secret's labels. It includes the data, which the manager compares with the stored data.
 pub fn update_secret(secret: &StackSecret, existing: &Secret) -> UpdateSecretRequest {
     UpdateSecretRequest {
         secret_id: existing.id.clone(),
@@ -56,7 +56,7 @@ pub fn create_service(spec: ServiceSpec) -> CreateServiceRequest {
     CreateServiceRequest { spec: Some(spec), registry_auth: None }
 }
 
-/// The request that updates a service, even if it was changed in the meantime, because the files decide.
+/// Builds an unconditional service update. The Compose files take precedence over concurrent changes.
 pub fn update_service(stored: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
     UpdateServiceRequest {
         service_id: stored.id.clone(),
@@ -65,7 +65,7 @@ pub fn update_service(stored: &Service, spec: ServiceSpec) -> UpdateServiceReque
     }
 }
 
-/// The new secrets and configs, in parts that fit into one request each.
+/// Returns the create requests for new secrets and configs, in batches that each fit in one request.
 pub fn data_batches(plan: &Plan<'_>) -> Vec<Change> {
     let secrets =
         plan.secrets.iter().map(|s| (s.spec.data.len(), Change::CreateSecret(create_secret(s))));
@@ -84,8 +84,8 @@ pub fn data_batches(plan: &Plan<'_>) -> Vec<Change> {
     batches.into_iter().map(|(_, batch)| dry_run::batch(batch)).collect()
 }
 
-/// All changes except those of `unchanged` services. Data of secrets and configs is left out, because it may not fit into
-/// one request: new ones are tried by themselves, and existing ones have the same data.
+/// Returns all changes as one batch, skipping the `unchanged` services. Secret and config data is omitted because it may
+/// exceed the request size limit: new data is validated separately, and existing data does not change.
 pub fn full_batch(
     plan: &Plan<'_>,
     specs: &[ServiceSpec],
@@ -137,7 +137,7 @@ mod tests {
         StackConfig { key: "c".into(), name: "s_c".into(), external: false, spec }
     }
 
-    /// Bytes of contents in a request.
+    /// Returns the total data size of a request in bytes.
     fn size(change: &Change) -> usize {
         match change {
             Change::Batch(all) => all.changes.iter().flat_map(|part| &part.change).map(size).sum(),
@@ -151,7 +151,7 @@ mod tests {
         let configs: Vec<_> = [900 << 10; 20].map(config_with_size).into();
         let plan = Plan { configs: configs.iter().collect(), ..Plan::default() };
         let sizes: Vec<usize> = data_batches(&plan).iter().map(size).collect();
-        assert_eq!(sizes.iter().sum::<usize>(), 20 * (900 << 10), "all contents are tried");
+        assert_eq!(sizes.iter().sum::<usize>(), 20 * (900 << 10), "all data should be validated");
         assert!(sizes.iter().all(|bytes| *bytes <= MAX_BATCH_BYTES), "{sizes:?}");
         assert_eq!(
             size(&full_batch(&plan, &[], &ExistingObjects::default(), &BTreeSet::new())),

@@ -1,4 +1,4 @@
-//! `swarmctl stack rm`: removes all objects of a stack and waits until its tasks have ended. Tasks keep their networks,
+//! `swarmctl stack rm`: removes all objects of a stack and waits for its tasks to stop. Tasks retain their networks,
 //! secrets and configs until they have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,30 +21,28 @@ use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::tasks::hostnames;
 
-/// Pause between two checks of the tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time after which the user is told what the command waits for.
+/// Delay before progress is printed if stdout is not a terminal.
 const PROGRESS_DELAY: Duration = Duration::from_secs(3);
-/// Extra time for the end of a task besides its grace period, for open connections and busy nodes.
+/// Time allowed in addition to the stop grace period, for open connections and busy nodes.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 
-/// Flags of `stack rm`.
+/// Options for `stack rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Do not wait for the tasks to end
+    /// Do not wait for stack removal
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     detach: Option<bool>,
-    /// Longest wait for the tasks to end (default: the longest of their stop grace periods, and a minute);
-    /// 0s is no limit
+    /// Maximum time to wait for the tasks to stop (0s to wait indefinitely) (default: the longest stop grace period plus 1m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
-    /// Stacks
+    /// Stack names
     #[arg(value_name = "STACK", required = true)]
     stacks: Vec<String>,
 }
 
 impl RmFlags {
-    /// Removes the stacks.
+    /// Removes each stack.
     pub async fn run(self, client: &Client) -> Result<()> {
         for stack in &self.stacks {
             validate_name(stack)?;
@@ -99,10 +97,10 @@ impl RmFlags {
                 *timeout.get_or_insert_with(|| max_grace_period(&remaining) + STOP_MARGIN);
             if !timeout.is_zero() && started.elapsed() >= timeout {
                 bail!(
-                    "the stack is removed, but {} after {}, on nodes {}: are these up?",
+                    "stack was removed, but {} after {}: check that these nodes are up: {}",
                     match remaining.len() {
-                        1 => "1 task has not ended".to_owned(),
-                        count => format!("{count} tasks have not ended"),
+                        1 => "1 task has not stopped".to_owned(),
+                        count => format!("{count} tasks have not stopped"),
                     },
                     swarm_api::duration::format(timeout),
                     node_names(client, &remaining).await?
@@ -128,7 +126,7 @@ fn max_grace_period(tasks: &[Task]) -> Duration {
     tasks.iter().map(grace_period).max().unwrap_or_default()
 }
 
-/// The number of remaining tasks, their services, and how long they may take.
+/// Formats the number of remaining tasks, their services and their stop grace periods.
 fn waiting_message(tasks: &[Task]) -> String {
     let mut services: BTreeMap<&str, Duration> = BTreeMap::new();
     for task in tasks {
@@ -143,7 +141,7 @@ fn waiting_message(tasks: &[Task]) -> String {
         1 => "1 task".to_owned(),
         n => format!("{n} tasks"),
     };
-    format!("Waiting for {count} to end: {}", labels.collect::<Vec<_>>().join(", "))
+    format!("Waiting for {count} to stop: {}", labels.collect::<Vec<_>>().join(", "))
 }
 
 async fn node_names(client: &Client, tasks: &[Task]) -> Result<String> {
@@ -153,7 +151,7 @@ async fn node_names(client: &Client, tasks: &[Task]) -> Result<String> {
     Ok(labels.collect::<Vec<_>>().join(", "))
 }
 
-/// Removes secrets, configs and networks. Returns whether there were any.
+/// Removes the stack's secrets, configs and networks. Returns whether any existed.
 async fn remove_resources(client: &Client, stack: &str, errors: &mut Vec<Error>) -> Result<bool> {
     let mut any_removed = false;
     let request = ListSecretsRequest { filters: stack_filter(stack) };
@@ -183,7 +181,7 @@ async fn remove_resources(client: &Client, stack: &str, errors: &mut Vec<Error>)
     Ok(any_removed)
 }
 
-/// Collects errors, except those for objects that are already gone.
+/// Collects the error of `result`, ignoring "not found".
 fn collect_error<T>(errors: &mut Vec<Error>, result: Result<T>) {
     match result {
         Err(error) if !is_not_found(&error) => errors.push(error),
@@ -214,7 +212,7 @@ mod tests {
         assert_eq!(max_grace_period(&tasks), Duration::from_secs(90));
         assert_eq!(
             waiting_message(&tasks),
-            "Waiting for 3 tasks to end: s_db (stop grace period 1m30s), s_web (stop grace period \
+            "Waiting for 3 tasks to stop: s_db (stop grace period 1m30s), s_web (stop grace period \
              10s)"
         );
     }

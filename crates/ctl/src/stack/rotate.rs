@@ -1,6 +1,6 @@
-//! Handles configs and secrets whose data has changed since the last deployment. Stored data never changes, so new data is
-//! stored as `NAME-2`, `NAME-3` and so on beside the old. The stack's services then switch to it by an ordinary update,
-//! with its rollback. The file keeps the same name.
+//! Rotates configs and secrets with data that changed since the last deployment. Stored data is immutable, so new data
+//! is stored as a new version (`NAME-2`, `NAME-3`, ...). Services switch to it through a regular update, which can be
+//! rolled back. The name in the Compose file does not change.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use crate::client::Client;
 use crate::dry_run::{self, Change};
 use crate::error::DaemonError;
 
-/// New names by old ones.
+/// Maps original names to versioned names.
 type RenameMap = BTreeMap<String, String>;
 
-/// Lets the stack use configs with the file's present data.
+/// Points the stack at the config versions that match the data in the Compose file, allocating new versions as needed.
 pub fn rotate_configs(stack: &mut Stack, existing: &ExistingObjects) {
     let mut renamed = RenameMap::new();
     let declared = DeclaredNames::new(stack.configs.iter().map(|config| &config.name));
@@ -46,8 +46,9 @@ pub fn rotate_configs(stack: &mut Stack, existing: &ExistingObjects) {
     });
 }
 
-/// The same for secrets, whose data only the managers know. They are asked whether the newest version, which the last
-/// deployment used, has the file's data: one question per secret, however many versions there are.
+/// Like [`rotate_configs`], but for secrets. Only managers can read secret data, so a dry-run update compares it with
+/// the newest version, which the last deployment used. This takes one request per secret, regardless of the number of
+/// versions.
 pub async fn rotate_secrets(
     client: &Client,
     stack: &mut Stack,
@@ -70,7 +71,7 @@ pub async fn rotate_secrets(
     Ok(())
 }
 
-/// The newest version.
+/// Returns the most recently created version.
 fn newest<'a>(versions: &BTreeMap<usize, &'a Secret>) -> Option<(usize, &'a Secret)> {
     let created = |secret: &Secret| secret.meta.as_ref().map_or(0, |meta| meta.created_index);
     versions
@@ -79,7 +80,7 @@ fn newest<'a>(versions: &BTreeMap<usize, &'a Secret>) -> Option<(usize, &'a Secr
         .max_by_key(|(_, stored)| created(stored))
 }
 
-/// Whether `known` has the data of `secret`.
+/// Returns whether `stored` has the same data as `secret`.
 async fn has_same_data(client: &Client, stored: &Secret, secret: &StackSecret) -> Result<bool> {
     let mut candidate = secret.clone();
     stored.name().clone_into(&mut candidate.spec.annotations.get_or_insert_default().name);
@@ -161,7 +162,7 @@ mod tests {
             meta: Some(Meta { created_index, ..Meta::default() }),
             ..Secret::default()
         };
-        // The number 1 was free again when the last one was made.
+        // Version number 1 was reused for the most recent secret.
         let (last, first, second) = (secret(30), secret(10), secret(20));
         let versions = BTreeMap::from([(1, &last), (2, &first), (3, &second)]);
         assert_eq!(newest(&versions), Some((1, &last)));
@@ -181,7 +182,7 @@ mod tests {
             let task = stack.services[0].spec.task.as_ref().unwrap();
             assert_eq!(task.container.as_ref().unwrap().configs[0].config_name, expected);
         }
-        // Without the first one, which nothing used any more, what is used stays as it is.
+        // The version in use keeps its name after the unused first version is removed.
         let existing = ExistingObjects {
             configs: existing.configs[1..].to_vec(),
             ..ExistingObjects::default()

@@ -9,15 +9,15 @@ use crate::filter::Filter;
 use crate::listing::ListFlags;
 use crate::{output, service};
 
-/// Flags of `stack services`.
+/// Options for `stack services`.
 #[derive(Args, Debug)]
 pub struct ServicesFlags {
-    /// Only services with this; repeatable
+    /// Filter output based on conditions provided
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = service::FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]
     list: ListFlags,
-    /// Stack
+    /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
 }

@@ -1,5 +1,5 @@
-//! Has the managers validate a deploy's changes before any is made. They do not know the compose files, so the position is
-//! added to their error here.
+//! Validates a deployment with a dry run before any change is applied. Managers have no access to the Compose files, so
+//! the source position is added to their errors here.
 
 use anyhow::{Error, Result};
 use swarm_api::{Annotations, SimulatedChanges};
@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::dry_run::{self, Change};
 use crate::error::DaemonError;
 
-/// Fails if the managers would refuse any of a deploy's changes.
+/// Fails if the managers would reject any change in `batch`.
 pub async fn check(client: &Client, stack: &Stack, batch: Change) -> Result<()> {
     match dry_run::check(client, batch.clone()).await {
         Ok(()) => Ok(()),
@@ -17,7 +17,7 @@ pub async fn check(client: &Client, stack: &Stack, batch: Change) -> Result<()> 
     }
 }
 
-/// Adds the position of the refused change to `refused`, if it can be found.
+/// Adds the source position of the rejected change to `error`, if it can be determined.
 async fn with_position(client: &Client, stack: &Stack, batch: Change, error: Error) -> Error {
     let Change::Batch(batch) = batch else { return error };
     let Some(rejection) = error.downcast_ref::<DaemonError>() else { return error };
@@ -30,7 +30,7 @@ async fn with_position(client: &Client, stack: &Stack, batch: Change, error: Err
     DaemonError { code: rejection.code, message }.into()
 }
 
-/// The first change with which the managers refuse the list up to it.
+/// Finds the first rejected change by bisecting prefixes of the batch.
 async fn find_rejected_change(
     client: &Client,
     batch: &SimulatedChanges,
@@ -45,14 +45,14 @@ async fn find_rejected_change(
             Err(error) if error.downcast_ref::<DaemonError>() == Some(rejection) => {
                 rejected = middle
             }
-            // Several changes are wrong, or only their combination is, so there is no single position.
+            // Several changes are invalid, or only their combination is, so there is no single position.
             Err(_) => return None,
         }
     }
     batch.changes.get(accepted)?.change.clone()
 }
 
-/// The path in the file of the object that a change concerns.
+/// Returns the Compose file path of the object that `change` affects.
 fn compose_path(stack: &Stack, change: &Change) -> Option<String> {
     let name = |annotations: Option<&Annotations>| annotations.map(|a| a.name.clone());
     match change {

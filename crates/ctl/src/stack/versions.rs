@@ -1,15 +1,14 @@
-//! Names for versions of a config or secret: if a file calls it `NAME`, they are stored as `NAME`, `NAME-2`, `NAME-3` and
-//! so on.
+//! Version names for configs and secrets. An object declared as `NAME` is stored as `NAME`, `NAME-2`, `NAME-3` and so on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 
-/// Longest name of a secret or config in bytes.
+/// Maximum length of a secret or config name in bytes.
 const MAX_NAME_LEN: usize = 64;
 
-/// The name of version `number` of `base`. If it would be too long, `base` is cut and gets a checksum, which distinguishes
-/// it from others with the same beginning.
+/// Returns the name of version `number` of `base`. If the name would be too long, `base` is truncated and a checksum is
+/// appended to distinguish names with the same prefix.
 pub fn name(base: &str, number: usize) -> String {
     if number == 1 {
         return base.to_owned();
@@ -23,22 +22,22 @@ pub fn name(base: &str, number: usize) -> String {
     prefix + &suffix
 }
 
-/// FNV-1a. Names stay in the cluster for long, and the standard library's hashes may change.
+/// FNV-1a. The result is persisted in names, so the unstable standard library hasher cannot be used.
 fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Names that the files contain, which are therefore no versions of other names.
+/// Names declared in the Compose files. These are never treated as versions of another name.
 #[derive(Debug)]
 pub struct DeclaredNames(BTreeSet<String>);
 
 impl DeclaredNames {
-    /// Collects all names of one kind, before they are changed to those of versions.
+    /// Collects the declared names of one object kind, before rotation.
     pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
         Self(names.cloned().collect())
     }
 
-    /// The versions of `base` among `objects`, by number. Some may be missing, because unused ones are removed.
+    /// Returns the versions of `base` in `objects`, by number. There may be gaps because unused versions are removed.
     pub fn versions<'a, T: Stored>(&self, objects: &'a [T], base: &str) -> BTreeMap<usize, &'a T> {
         let number = |candidate: &str| -> Option<usize> {
             if candidate == base {
@@ -50,7 +49,7 @@ impl DeclaredNames {
         objects.iter().filter_map(|object| Some((number(object.name())?, object))).collect()
     }
 
-    /// The number for the next version of `base`.
+    /// Returns the lowest available version number for `base`.
     pub fn next_unused<T>(&self, versions: &BTreeMap<usize, T>, base: &str) -> usize {
         let is_free = |number: &usize| {
             !versions.contains_key(number)

@@ -19,13 +19,13 @@ const COLUMNS: &[Column] = &[
     ("SIZE", "Size"),
     ("RECLAIMABLE", "Reclaimable"),
 ];
-/// States of containers that use what they have written.
+/// Container states in which the writable layer is in use.
 const ACTIVE_STATES: [&str; 3] = ["running", "paused", "restarting"];
 
-/// Flags of `system df`.
+/// Options for `system df`.
 #[derive(Args, Debug)]
 pub struct DfFlags {
-    /// Show each image, container, volume and kept step of builds
+    /// Show detailed information on space usage
     #[arg(short, long)]
     verbose: bool,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub struct DfFlags {
 }
 
 impl DfFlags {
-    /// Shows a line for each kind of object, or for each object.
+    /// Prints disk usage by object type, or by object with `--verbose`.
     pub async fn run(self, client: &Client) -> Result<()> {
         let usage = self.node.engine(client).get(path(&["system", "df"], &[])).await?;
         if self.verbose {
@@ -45,7 +45,7 @@ impl DfFlags {
     }
 }
 
-/// Objects of one kind.
+/// Disk usage totals for one object type.
 #[derive(Default)]
 struct UsageSummary {
     total: usize,
@@ -55,7 +55,7 @@ struct UsageSummary {
 }
 
 impl UsageSummary {
-    /// Counts `objects`, of which each has a size and may be in use.
+    /// Sums the sizes of `objects` and counts the active objects.
     fn new(
         objects: &Value,
         size: impl Fn(&Value) -> u64,
@@ -86,13 +86,13 @@ impl UsageSummary {
 }
 
 fn rows(usage: &Value) -> Vec<Value> {
-    // An unknown size is negative.
+    // Unknown sizes are reported as negative.
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let unique_size =
         |image: &Value| number(&image["Size"]).saturating_sub(number(&image["SharedSize"]));
     let mut images =
         UsageSummary::new(&usage["Images"], unique_size, |image| number(&image["Containers"]) > 0);
-    // Layers that images share are counted once, and go with the last of them.
+    // Shared layers are counted once and are freed only with the last image that uses them.
     let in_use = images.size - images.reclaimable;
     images.size = number(&usage["LayersSize"]);
     images.reclaimable = images.size.saturating_sub(in_use);

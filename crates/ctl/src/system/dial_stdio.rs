@@ -1,4 +1,4 @@
-//! `swarmctl system dial-stdio`: what `swarmctl` on another machine runs here by ssh.
+//! `swarmctl system dial-stdio`: the remote end of an `ssh://` connection.
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -7,16 +7,16 @@ use tokio::net::UnixStream;
 
 use crate::target::Target;
 
-/// It has no flags.
+/// Options for `system dial-stdio` (none).
 #[derive(Args, Debug)]
 pub struct DialStdioFlags {}
 
 impl DialStdioFlags {
-    /// Passes bytes on until the daemon, or whoever asks, has ended.
+    /// Copies data in both directions until the daemon or the client closes the connection.
     pub async fn run(self, target: &Target) -> Result<()> {
         let path = target.socket()?;
         let daemon = UnixStream::connect(&path).await;
-        let daemon = daemon.with_context(|| format!("connect to {}", path.display()))?;
+        let daemon = daemon.with_context(|| format!("failed to connect to {}", path.display()))?;
         let (mut reader, mut writer) = daemon.into_split();
         let upstream = async {
             let copied = copy(&mut stdin(), &mut writer).await;

@@ -11,19 +11,19 @@ use crate::engine::{Engine, path};
 use crate::filter::{Filter, FilterSet};
 use crate::{filter, image, input, output};
 
-/// Flags of `system prune`.
+/// Options for `system prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// All images that no container uses, not only those without a name
+    /// Remove all unused images, not just dangling ones
     #[arg(short, long)]
     all: bool,
-    /// Also volumes without a name that no container uses
+    /// Prune anonymous volumes
     #[arg(long)]
     volumes: bool,
-    /// Only objects with this, as until=24h; repeatable
+    /// Provide filter values (e.g. "until=24h")
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not ask first
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -31,7 +31,7 @@ pub struct PruneFlags {
 }
 
 impl PruneFlags {
-    /// Removes what nobody needs, containers first: other things are theirs.
+    /// Removes unused objects. Containers are removed first because they keep other objects in use.
     pub async fn run(self, client: &Client) -> Result<()> {
         let filters = FilterSet::from(self.filter.as_slice());
         if self.volumes && !filters.values("until").is_empty() {
@@ -54,16 +54,16 @@ impl PruneFlags {
     }
 
     fn confirmation_prompt(&self) -> String {
-        let volumes = if self.volumes { ", volumes without a name" } else { "" };
-        let images = if self.all { "images" } else { "images without a name" };
+        let volumes = if self.volumes { ", anonymous volumes" } else { "" };
+        let images = if self.all { "images" } else { "dangling images" };
         format!(
-            "This removes all containers of the node that do not run, and networks{volumes} and \
-             {images} that no container uses"
+            "This will remove all stopped containers and all unused networks{volumes} and \
+             {images} on the node"
         )
     }
 }
 
-/// Removes what nobody uses of one kind, and names it. Returns the bytes that are free now.
+/// Prunes one object type and prints the deleted names. Returns the reclaimed space in bytes.
 async fn prune(engine: &Engine, kind: &str, deleted_key: &str, filters: &str) -> Result<u64> {
     let response =
         engine.post(path(&[kind, "prune"], &[("filters", filters)]), &Value::Null).await?;

@@ -1,6 +1,6 @@
-//! Whether every block of a template ends. The crate takes what is open at the end for closed, and drops an `end` too many.
+//! Checks that template blocks are balanced. `gotmpl` accepts unclosed blocks and ignores an extra `end`.
 
-/// Goes through the actions, and says which one Go would not expect.
+/// Scans the actions and reports the first block error that Go would reject.
 pub fn check(source: &str) -> Result<(), String> {
     let (mut rest, mut line, mut open) = (source, 1, Vec::new());
     while let Some(start) = rest.find("{{") {
@@ -26,12 +26,12 @@ pub fn check(source: &str) -> Result<(), String> {
         rest = action.get(2 + length..).unwrap_or_default();
     }
     match open.last() {
-        Some(keyword) => Err(format!("{line}: {{{{{keyword}}}}} has no {{{{end}}}}")),
+        Some(keyword) => Err(format!("{line}: missing {{{{end}}}} for {{{{{keyword}}}}}")),
         None => Ok(()),
     }
 }
 
-/// Bytes of an action up to its braces, which may also be in its texts and comments.
+/// Returns the length in bytes of an action up to its closing braces, skipping braces in strings and comments.
 fn action_len(action: &str) -> usize {
     if action.trim_start_matches(['-', ' ']).starts_with("/*") {
         return action.find("*/").map_or(action.len(), |end| end + 2);
@@ -66,7 +66,7 @@ mod tests {
             assert_eq!(check(valid), Ok(()), "{valid}");
         }
         assert_eq!(check("a\n{{end}}"), Err("2: unexpected {{end}}".into()));
-        assert_eq!(check("{{range .A}}"), Err("1: {{range}} has no {{end}}".into()));
+        assert_eq!(check("{{range .A}}"), Err("1: missing {{end}} for {{range}}".into()));
         assert!(check("{{define \"x\"}}{{else}}{{end}}").is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! Looks up fields. What Docker's objects leave out when it is empty is found empty, keys that users choose may be missing, and
-//! everything else that is not there is an error with the names that are.
+//! Field lookup. Fields that Docker omits when empty resolve to their zero value, and user-defined keys may be absent.
+//! Any other unknown field is an error that lists the available fields.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use gotmpl::{Result, TemplateError, Value};
 
 use super::DataKind;
 
-/// Fields whose own fields have names that users choose.
+/// Fields that are maps with user-defined keys.
 const MAP_FIELDS: &[&str] = &[
     "Annotations",
     "Attributes",
@@ -29,7 +29,7 @@ const MAP_FIELDS: &[&str] = &[
     "Volumes",
 ];
 
-/// Fields that objects lack while they are empty, by what they are then.
+/// Fields that are omitted when empty, grouped by zero value.
 const NIL_FIELDS: &str = "\
     Autoscale BindOptions ClusterInfo ClusterVolume ConfigReference ContainerSpec \
     ContainerStatus CredentialSpec DNSConfig Delay Driver EndpointSpec File Global GlobalJob \
@@ -57,7 +57,7 @@ const LIST_FIELDS: &str = "\
     Platforms Plugins Ports Preferences RepoDigests RepoTags Runs ScaleSteps Search Secrets \
     Shell Test Ulimits VirtualIPs";
 
-/// The field of an object that a path of names leads to.
+/// Resolves a field path. The first argument is the object, and the rest are field names.
 pub fn lookup(args: &[Value], kind: DataKind) -> Result<Value> {
     let Some((object, path)) = args.split_first() else { return Ok(Value::Nil) };
     let (mut current, mut parent) = (object.clone(), "");
@@ -73,10 +73,10 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
         return Ok(value.clone());
     }
     let message = match object {
-        // What users call a key is never another's.
+        // User-defined keys must match exactly.
         Value::Map(_) if MAP_FIELDS.contains(&parent) => return Ok(Value::Nil),
         Value::Map(fields) => {
-            // Go's names and those in JSON differ at most so: ID and Id, APIVersion and ApiVersion.
+            // Go field names and JSON keys differ only in case, e.g. ID and Id, APIVersion and ApiVersion.
             let mut similar = fields.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
             if let Some((_, value)) = similar.next().filter(|_| is_exported(name)) {
                 return Ok(value.clone());
@@ -85,12 +85,12 @@ fn lookup_field(object: &Value, parent: &str, name: &str, kind: DataKind) -> Res
                 return Ok(empty);
             }
             let available: Vec<&str> = fields.keys().map(|name| &**name).collect();
-            format!("no field \"{name}\" (there are: {})", available.join(", "))
+            format!("no field \"{name}\" (available fields: {})", available.join(", "))
         }
-        Value::Nil if parent.is_empty() => format!("nothing is here that has a field \"{name}\""),
+        Value::Nil if parent.is_empty() => format!("cannot access field \"{name}\" of a nil value"),
         Value::Nil => format!(
-            "{parent} is not set, so it has no field \"{name}\": ask first, with \
-             {{{{if .{parent}}}}}"
+            "cannot access field \"{name}\" because {parent} is not set: guard it with {{{{if \
+             .{parent}}}}}"
         ),
         other => format!("no field \"{name}\" in {other}"),
     };
@@ -101,7 +101,7 @@ fn is_exported(name: &str) -> bool {
     name.starts_with(|ch: char| ch.is_ascii_uppercase())
 }
 
-/// What a field is while objects leave it out.
+/// Returns the zero value of a field that is omitted when empty.
 fn zero_value(name: &str) -> Option<Value> {
     let is_in = |names: &str| names.split(' ').any(|field| field == name);
     Some(match name {

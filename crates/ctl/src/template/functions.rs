@@ -1,17 +1,17 @@
-//! The functions that Docker adds to Go's, and `index` as it is for maps of texts.
+//! Docker's template functions, and Go-compatible overrides of `index`, `print` and `println`.
 
 use gotmpl::{Result, Template, TemplateError, Value};
 
 use super::value;
 
-/// Those of Go.
+/// Built-in Go template functions.
 const GO_FUNCTIONS: [&str; 19] = [
     "and", "call", "eq", "ge", "gt", "html", "index", "js", "le", "len", "lt", "ne", "not", "or",
     "print", "printf", "println", "slice", "urlquery",
 ];
 type Function = fn(&[Value]) -> Result<Value>;
 
-/// Those of Docker.
+/// Functions added by Docker.
 const DOCKER_FUNCTIONS: [(&str, Function); 8] = [
     ("join", join),
     ("json", json),
@@ -22,17 +22,17 @@ const DOCKER_FUNCTIONS: [(&str, Function); 8] = [
     ("truncate", truncate),
     ("upper", |args| Ok(string_value(single_string("upper", args)?.to_uppercase()))),
 ];
-/// Those that leave headings of tables as they are.
+/// Functions that are ignored when rendering a table header.
 const CELL_FUNCTIONS: [&str; 5] = ["json", "lower", "title", "truncate", "upper"];
-/// Spaces that `pad` may add on a side: as wide as any terminal.
+/// Maximum number of spaces that `pad` adds on each side.
 const MAX_PADDING: usize = 10_000;
 
-/// Whether a template may call it.
+/// Returns whether `name` is a defined function.
 pub fn exists(name: &str) -> bool {
     GO_FUNCTIONS.contains(&name) || DOCKER_FUNCTIONS.iter().any(|(defined, _)| *defined == name)
 }
 
-/// Lets a template call them.
+/// Registers the functions with `template`.
 pub fn register(template: Template) -> Template {
     let template = template.func("index", index).func("print", print).func("println", println);
     DOCKER_FUNCTIONS
@@ -40,7 +40,7 @@ pub fn register(template: Template) -> Template {
         .fold(template, |template, (name, function)| template.func(name, *function))
 }
 
-/// Has functions for cells return the heading that they get.
+/// Replaces the cell formatting functions with the identity function.
 pub fn with_header_functions(template: Template) -> Template {
     let identity = |args: &[Value]| Ok(args.first().cloned().unwrap_or(Value::Nil));
     CELL_FUNCTIONS.iter().fold(template, |template, name| template.func(name, identity))
@@ -54,21 +54,23 @@ fn exec_error(message: String) -> TemplateError {
     TemplateError::Exec(message)
 }
 
-/// The only argument, which is a text.
+/// Returns the single string argument of `function`.
 fn single_string(function: &str, args: &[Value]) -> Result<String> {
     match args {
         [Value::String(text)] => Ok(text.to_string()),
-        [other] => Err(exec_error(format!("{function}: want a text, not {other}"))),
-        _ => Err(exec_error(format!("{function}: want one text, not {} values", args.len()))),
+        [other] => Err(exec_error(format!("{function}: expected a string, got {other}"))),
+        _ => {
+            Err(exec_error(format!("{function}: expected one string argument, got {}", args.len())))
+        }
     }
 }
 
-/// What an action shows: numbers as Go writes them.
+/// Prepares the result of an action for output, formatting numbers like Go.
 pub fn format_output(args: &[Value]) -> Result<Value> {
     Ok(value::with_go_numbers(args.first().unwrap_or(&Value::Nil)))
 }
 
-/// A format of `printf` and its values: with `%g` in the place of `%v` for numbers that have a fraction.
+/// Adapts a `printf` format to its arguments, replacing `%v` with `%g` for floats.
 pub fn adapt_format(args: &[Value]) -> Result<Value> {
     let [format, values @ ..] = args else { return Ok(Value::Nil) };
     let Some(input) = format.as_str().filter(|input| !input.contains(['*', '['])) else {
@@ -84,7 +86,7 @@ pub fn adapt_format(args: &[Value]) -> Result<Value> {
     Ok(string_value(adapted))
 }
 
-/// Has a space between two values that are no texts.
+/// Concatenates the arguments, adding a space between two operands if neither is a string.
 fn print(args: &[Value]) -> Result<Value> {
     let mut line = String::new();
     for (position, value) in args.iter().enumerate() {
@@ -102,14 +104,14 @@ fn println(args: &[Value]) -> Result<Value> {
     Ok(string_value(strings.collect::<Vec<_>>().join(" ") + "\n"))
 }
 
-/// What `printf` is to write.
+/// Converts a `printf` argument: lists and maps become strings.
 pub fn printf_arg(args: &[Value]) -> Result<Value> {
     match args {
         [list @ (Value::List(_) | Value::Map(_))] => {
             Ok(string_value(value::with_go_numbers(list).to_string()))
         }
         [other] => Ok(other.clone()),
-        _ => Err(exec_error(format!("want one value, not {}", args.len()))),
+        _ => Err(exec_error(format!("expected one argument, got {}", args.len()))),
     }
 }
 
@@ -122,7 +124,9 @@ fn join(args: &[Value]) -> Result<Value> {
             Ok(string_value(items.join(separator)))
         }
         [Value::Nil, Value::String(_)] => Ok(string_value(String::new())),
-        _ => Err(exec_error("join: want a list and a separator, as {{join .List \",\"}}".into())),
+        _ => Err(exec_error(
+            "join: expected a list and a separator, e.g. {{join .List \",\"}}".into(),
+        )),
     }
 }
 
@@ -130,7 +134,7 @@ fn join(args: &[Value]) -> Result<Value> {
 fn split(args: &[Value]) -> Result<Value> {
     let [Value::String(input), Value::String(separator)] = args else {
         return Err(exec_error(
-            "split: want a text and a separator, as {{split .Text \",\"}}".into(),
+            "split: expected a string and a separator, e.g. {{split .Text \",\"}}".into(),
         ));
     };
     let parts: Vec<Value> = match separator.is_empty() {
@@ -143,31 +147,33 @@ fn split(args: &[Value]) -> Result<Value> {
 fn json(args: &[Value]) -> Result<Value> {
     match args {
         [object] => Ok(string_value(value::to_json(object).to_string())),
-        _ => Err(exec_error(format!("json: want one value, not {}", args.len()))),
+        _ => Err(exec_error(format!("json: expected one argument, got {}", args.len()))),
     }
 }
 
-/// `truncate TEXT LENGTH`; a letter that would be cut through goes.
+/// `truncate TEXT LENGTH`, rounded down to a character boundary.
 fn truncate(args: &[Value]) -> Result<Value> {
     let [Value::String(input), Value::Int(length)] = args else {
         return Err(exec_error(
-            "truncate: want a text and a length, as {{truncate .Text 10}}".into(),
+            "truncate: expected a string and a length, e.g. {{truncate .Text 10}}".into(),
         ));
     };
     let length = usize::try_from(*length)
-        .map_err(|_| exec_error(format!("truncate: the length {length} is less than 0")))?;
+        .map_err(|_| exec_error(format!("truncate: length {length} must not be negative")))?;
     Ok(string_value(input[..input.floor_char_boundary(length)].to_owned()))
 }
 
-/// `pad TEXT BEFORE AFTER`: with so many spaces. What is empty stays so.
+/// `pad TEXT TIME_PREFIX AFTER`: adds the specified number of spaces. An empty string is not padded.
 fn pad(args: &[Value]) -> Result<Value> {
     let [Value::String(input), Value::Int(before), Value::Int(after)] = args else {
-        return Err(exec_error("pad: want a text and two numbers, as {{pad .Text 1 1}}".into()));
+        return Err(exec_error(
+            "pad: expected a string and two numbers, e.g. {{pad .Text 1 1}}".into(),
+        ));
     };
     let spaces = |number: i64| -> Result<String> {
         let number = usize::try_from(number).ok().filter(|number| *number <= MAX_PADDING);
         let number =
-            number.ok_or_else(|| exec_error(format!("pad: want 0 to {MAX_PADDING} spaces")))?;
+            number.ok_or_else(|| exec_error(format!("pad: expected 0 to {MAX_PADDING} spaces")))?;
         Ok(" ".repeat(number))
     };
     let (before, after) = (spaces(*before)?, spaces(*after)?);
@@ -178,7 +184,7 @@ fn pad(args: &[Value]) -> Result<Value> {
     }))
 }
 
-/// Every word with a large first letter.
+/// Capitalizes the first letter of each word.
 fn title(input: &str) -> String {
     let mut in_word = false;
     let mut out = String::with_capacity(input.len());
@@ -188,18 +194,18 @@ fn title(input: &str) -> String {
         } else {
             out.extend(ch.to_uppercase())
         }
-        // Signs other than those of ASCII belong to words.
+        // Non-ASCII symbols are not separators.
         let is_separator = ch.is_ascii() && !ch.is_ascii_alphanumeric() && ch != '_';
         in_word = !is_separator && !ch.is_whitespace();
     }
     out
 }
 
-/// `index MAP KEY` and `index LIST NUMBER`, also of what is in there. A map of texts, such as labels, has an empty one for every
-/// key that it lacks.
+/// `index ARCHITECTURE KEY...` or `index LIST NEXT_ID...`. A missing key in a string map, such as labels, yields an
+/// empty string.
 fn index(args: &[Value]) -> Result<Value> {
     let [object, keys @ ..] = args else {
-        return Err(exec_error("index: want an object, as {{index .Labels \"key\"}}".into()));
+        return Err(exec_error("index: expected an object, e.g. {{index .Labels \"key\"}}".into()));
     };
     let mut current = object.clone();
     for key in keys {

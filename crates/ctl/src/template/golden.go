@@ -1,8 +1,8 @@
-// Fills in what Go's own text/template makes of the templates in golden.json, with Docker's functions:
+// Generates the expected outputs in golden.json using Go's text/template and Docker's template functions:
 //
 //	go run golden.go <golden.json >new.json && mv new.json golden.json
 //
-// As Docker does with objects that it does not know, it refuses fields that are not there.
+// Missing fields are errors, matching Docker's behavior for untyped objects.
 package main
 
 import (
@@ -53,7 +53,7 @@ var functions = template.FuncMap{
 	},
 }
 
-// typed gives values the types that Docker's objects have: whole numbers, maps and lists of texts.
+// typed converts JSON values to the types used in Docker's objects: integers, string maps and string slices.
 func typed(value any) any {
 	switch value := value.(type) {
 	case json.Number:
@@ -90,7 +90,7 @@ func typed(value any) any {
 
 func fill(test *test, data any) {
 	test.Output = nil
-	// Only maps of texts may lack a key.
+	// Missing keys are allowed only in string maps.
 	option := "missingkey=error"
 	if strings.Contains(test.Template, ".Labels.") {
 		option = "missingkey=default"

@@ -1,26 +1,26 @@
-//! Has every look-up of a field go through one function: `{{.A.B}}` becomes `{{field . "A" "B"}}`. The crate looks them up in
-//! maps only, where a field that is left out because it is empty cannot be told from one that does not exist.
+//! Rewrites the parse tree so that every field access calls one function: `{{.A.B}}` becomes `{{field . "A" "B"}}`.
+//! `gotmpl` only does map lookups, which cannot distinguish an omitted empty field from a nonexistent one.
 
 use gotmpl::parse::{CommandNode, Expr, ListNode, Node, PipeNode, Pos, SmolStr};
 
 use super::functions;
 
-/// The function's name. No template can call it, because names have no spaces.
-pub const FIELD_FN: &str = "look up";
+/// Name of the field lookup function. Internal names contain a space so that templates cannot call them.
+pub const FIELD_FN: &str = "field lookup";
 
-/// The name of the function that makes texts of lists and maps.
-pub const PRINTF_ARG_FN: &str = "as text";
+/// Name of the function that converts `printf` arguments.
+pub const PRINTF_ARG_FN: &str = "printf argument";
 
-/// The name of the function that what an action shows goes through.
-pub const OUTPUT_FN: &str = "as shown";
+/// Name of the function applied to the output of each action.
+pub const OUTPUT_FN: &str = "format output";
 
-/// The name of the function that adapts a format of `printf` to its values.
-pub const PRINTF_FORMAT_FN: &str = "as format";
+/// Name of the function that adapts a `printf` format to its arguments.
+pub const PRINTF_FORMAT_FN: &str = "printf format";
 
-/// The name of the function that counts calls of templates, and passes on what they are called with.
-pub const COUNT_CALL_FN: &str = "as called";
+/// Name of the function that counts template calls and passes their argument through.
+pub const COUNT_CALL_FN: &str = "count call";
 
-/// Rewrites a tree, or says which function it calls that does not exist.
+/// Rewrites a parse tree. Fails if it calls an undefined function.
 pub fn rewrite_tree(list: &mut ListNode) -> Result<(), String> {
     list.nodes.iter_mut().try_for_each(node)
 }
@@ -45,7 +45,7 @@ fn node(node: &mut Node) -> Result<(), String> {
                 rewrite_pipeline(pipe)?;
                 wrap(pipe, COUNT_CALL_FN);
             } else {
-                // The crate would give it the caller's object, and Go gives it nothing.
+                // `gotmpl` would pass the caller's data, but Go passes nil.
                 let args = vec![Expr::Identifier(call.pos, SmolStr::new(COUNT_CALL_FN))];
                 call.pipe = Some(new_pipeline(call.pos, vec![CommandNode { pos: call.pos, args }]));
             }
@@ -61,7 +61,7 @@ fn rewrite_pipeline(pipe: &mut PipeNode) -> Result<(), String> {
     pipe.commands.iter_mut().try_for_each(command)
 }
 
-/// Makes `printf "%v" (x)` of `x | printf "%v"`, so that all its values are in one place.
+/// Rewrites `x | printf "%v"` to `printf "%v" (x)`, so that all arguments are in one command.
 fn inline_printf_input(pipe: &mut PipeNode) {
     let mut commands = Vec::new();
     for mut command in std::mem::take(&mut pipe.commands) {
@@ -78,7 +78,7 @@ fn is_printf(command: &CommandNode) -> bool {
     matches!(command.args.first(), Some(Expr::Identifier(_, name)) if name == "printf")
 }
 
-/// Has a function get what a pipeline gives.
+/// Passes the result of the pipeline to `function`.
 fn wrap(pipe: &mut PipeNode, function: &str) {
     let inner = new_pipeline(pipe.pos, std::mem::take(&mut pipe.commands));
     let args =
@@ -86,18 +86,18 @@ fn wrap(pipe: &mut PipeNode, function: &str) {
     pipe.commands = vec![CommandNode { pos: pipe.pos, args }];
 }
 
-/// A pipeline that sets no variable.
+/// Creates a pipeline without variable declarations.
 fn new_pipeline(pos: Pos, commands: Vec<CommandNode>) -> PipeNode {
     PipeNode { pos, decl: Vec::new(), commands, is_assign: false }
 }
 
 fn command(command: &mut CommandNode) -> Result<(), String> {
-    // `.Label "k"` calls what the field is.
+    // A field with arguments, such as `.Label "k"`, is a function call.
     if command.args.len() > 1 && command.args.first().is_some_and(is_field) {
         command.args.insert(0, Expr::Identifier(command.pos, SmolStr::new("call")));
     }
     command.args.iter_mut().try_for_each(expression)?;
-    // The crate's `printf` knows no lists and maps, and writes some numbers in its own way.
+    // The `printf` in `gotmpl` does not support lists or maps and formats some numbers differently from Go.
     if is_printf(command) && command.args.len() > 2 {
         for arg in command.args.iter_mut().skip(2) {
             *arg = call(command.pos, PRINTF_ARG_FN, vec![arg.clone()]);

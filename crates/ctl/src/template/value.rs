@@ -1,4 +1,4 @@
-//! Objects as templates see them.
+//! Conversion between JSON and template values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use gotmpl::Value;
 use serde_json::{Map, Value as Json};
 
-/// Where rows have their labels as a map. Templates ask for single ones: `.Label "k"`.
+/// Row field that contains the labels as a map. Templates access them with `.Label "k"`.
 pub const LABELS: &str = "_Labels";
 
-/// From here on, not every whole number is one with a point.
+/// 2^53, above which an `f64` cannot represent every integer.
 const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
-/// Any value.
+/// Converts a JSON value to a template value.
 pub fn from_json(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,
@@ -30,13 +30,13 @@ pub fn from_json(json: &Json) -> Value {
     }
 }
 
-/// The row of a list, without what only tables show.
+/// Converts a listing row, omitting table-only fields.
 pub fn from_row(row: &Json) -> Value {
     let Json::Object(fields) = row else { return from_json(row) };
     map(fields.iter().filter_map(|(name, value)| match name.as_str() {
         LABELS => Some(("Label", label(value))),
         name if name.starts_with('_') => None,
-        // A cell without a text is empty.
+        // A null cell is an empty string.
         name if value.is_null() => Some((name, Value::String("".into()))),
         name => Some((name, from_json(value))),
     }))
@@ -47,7 +47,7 @@ fn map<'n>(fields: impl Iterator<Item = (&'n str, Value)>) -> Value {
     Value::Map(Arc::new(fields.collect::<BTreeMap<Arc<str>, Value>>()))
 }
 
-/// A function that returns a label's value, which is empty if there is no such label.
+/// Returns a function that looks up a label, yielding an empty string if it is missing.
 fn label(labels: &Json) -> Value {
     let labels = from_json(labels);
     Value::Function(Arc::new(move |args| {
@@ -56,8 +56,7 @@ fn label(labels: &Json) -> Value {
     }))
 }
 
-/// The value with texts in the place of numbers that have a fraction, as Go writes them: with an exponent if they are very
-/// small or large.
+/// Replaces floats with strings formatted like Go, which uses an exponent for very small and very large values.
 pub fn with_go_numbers(value: &Value) -> Value {
     match value {
         Value::Float(number) => Value::String(format_go_float(*number).into()),
@@ -84,14 +83,14 @@ fn format_go_float(number: f64) -> String {
     }
 }
 
-/// What `json` shows. Functions are not part of an object.
+/// Converts a template value to JSON, omitting functions.
 pub fn to_json(value: &Value) -> Json {
     match value {
         Value::Nil | Value::Function(_) => Json::Null,
         Value::Bool(flag) => Json::from(*flag),
         Value::Int(number) => Json::from(*number),
         Value::Uint(number) => Json::from(*number),
-        // Go writes whole numbers without a point. These are exact.
+        // Go prints integral floats without a decimal point. The conversion is exact in this range.
         Value::Float(number) if number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER => {
             Json::from(*number as i64)
         }

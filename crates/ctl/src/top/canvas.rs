@@ -1,4 +1,4 @@
-//! The terminal while this program draws on it. It is given back when this is dropped, also by a panic.
+//! Terminal in raw mode on the alternate screen. It is restored on drop, including during a panic.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use ratatui::{DefaultTerminal, restore, try_init};
 
 pub struct Canvas {
     terminal: DefaultTerminal,
-    /// None while the terminal is lent.
+    /// `None` while suspended.
     events: Option<EventStream>,
 }
 
@@ -19,7 +19,7 @@ impl Canvas {
         Ok(Self { terminal: init_terminal()?, events: Some(EventStream::new()) })
     }
 
-    /// Gives the terminal to `work`, which may read its keys, and takes it back.
+    /// Restores the terminal while `work` runs, so that it can read input, and then reinitializes it.
     pub async fn suspend<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
         self.events = None;
         restore();
@@ -33,12 +33,12 @@ impl Canvas {
         self.terminal.draw(|frame| draw(frame.buffer_mut())).map(drop)
     }
 
-    /// How many columns the terminal has.
+    /// Returns the terminal width in columns.
     pub fn width(&self) -> io::Result<u16> {
         Ok(self.terminal.size()?.width)
     }
 
-    /// The next key. None if something else has happened, such as another size.
+    /// Waits for the next terminal event. Returns `None` if it is not a key press, e.g. a resize.
     pub async fn next_key(&mut self) -> io::Result<Option<KeyEvent>> {
         let Some(events) = &mut self.events else { return Ok(None) };
         match events.next().await {
@@ -56,5 +56,5 @@ impl Drop for Canvas {
 }
 
 fn init_terminal() -> Result<DefaultTerminal> {
-    try_init().inspect_err(|_| restore()).context("cannot use the terminal")
+    try_init().inspect_err(|_| restore()).context("failed to initialize terminal")
 }

@@ -1,4 +1,4 @@
-//! What a change of an object says to people: lines of the pane with the events. Pure.
+//! Converts object changes to messages for the Events pane. Performs no I/O.
 
 use std::time::SystemTime;
 
@@ -8,7 +8,7 @@ use swarm_docker_types::{node, service, task};
 use super::table::Tone;
 use crate::tasks::reason;
 
-/// Something that has happened.
+/// An entry in the Events pane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub time: SystemTime,
@@ -16,10 +16,10 @@ pub struct Event {
     pub text: String,
 }
 
-/// What a change says; `None` if it is of no interest.
+/// Tone and text of an event, or `None` if the change is not reported.
 pub type EventMessage = Option<(Tone, String)>;
 
-/// How far the state of a task is from what it should be.
+/// Returns the tone for the state of a task.
 pub fn task_tone(task: &Task) -> Tone {
     match task.state() {
         TaskState::Running if task.should_run() => Tone::Good,
@@ -29,7 +29,7 @@ pub fn task_tone(task: &Task) -> Tone {
     }
 }
 
-/// Tells that a task runs or has ended. `host` is the name of its node.
+/// Returns an event if a task started running or terminated. `host` is the hostname of its node.
 pub fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventMessage {
     let state_changed = previous.is_none_or(|previous| previous.state() != current.state());
     if !state_changed || current.state() < TaskState::Running {
@@ -44,7 +44,7 @@ pub fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventM
     Some((task_tone(current), format!("{}: {state}{location}{suffix}", current.slot_name())))
 }
 
-/// Tells that a node came, went, or takes more or fewer tasks than before.
+/// Returns an event if a node joined, was removed, or changed state or availability.
 pub fn node_event(previous: Option<&Node>, current: &Node, removed: bool) -> EventMessage {
     let name = current.hostname();
     let Some(previous) = previous.filter(|_| !removed) else {
@@ -60,7 +60,7 @@ pub fn node_event(previous: Option<&Node>, current: &Node, removed: bool) -> Eve
         .then(|| (Tone::Plain, format!("node {name}: {availability}")))
 }
 
-/// Tells what was asked of a service, and how its update goes.
+/// Returns an event if a service was created, removed or scaled, or its update state changed.
 pub fn service_event(previous: Option<&Service>, current: &Service, removed: bool) -> EventMessage {
     let name = current.spec_name();
     let Some(previous) = previous.filter(|_| !removed) else {

@@ -1,4 +1,4 @@
-//! A small cluster with something of everything, for tests.
+//! Test fixture: a small cluster with objects in various states.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,7 +16,7 @@ use super::state::{Now, State, Update};
 
 const GIB: u64 = 1 << 30;
 
-/// So many seconds after the tests' time begins.
+/// Returns the time `seconds` after the test epoch.
 pub fn at(seconds: u64) -> Now {
     static EPOCH: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     let elapsed = Duration::from_secs(seconds);
@@ -24,7 +24,7 @@ pub fn at(seconds: u64) -> Now {
     Now { instant, time: SystemTime::UNIX_EPOCH + elapsed }
 }
 
-/// The cluster as it is at 1000.
+/// Returns the cluster state at t = 1000 s.
 pub fn state() -> State {
     let mut state = State::default();
     let nodes = vec![

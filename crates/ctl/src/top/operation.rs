@@ -1,4 +1,4 @@
-//! Changes that users make from here: what they are asked first, and how the managers are told.
+//! Cluster operations available in the dashboard: confirmation prompts and execution.
 
 use anyhow::{Result, bail};
 use swarm_api::NodeAvailability;
@@ -7,18 +7,18 @@ use crate::client::Client;
 use crate::service::rollback;
 use crate::{node, service};
 
-/// What somebody is about to do.
+/// An operation on a service or node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     pub kind: OperationKind,
-    /// Of the service or node.
+    /// Service or node ID.
     pub id: String,
     pub name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperationKind {
-    /// To so many tasks.
+    /// Scales to this number of replicas.
     Scale(u64),
     Restart,
     RollBack,
@@ -27,21 +27,19 @@ pub enum OperationKind {
 }
 
 impl Operation {
-    /// What is to be answered with yes or no.
+    /// Returns the confirmation prompt.
     pub fn confirmation_prompt(&self) -> String {
         let name = &self.name;
         match self.kind {
             OperationKind::Scale(replicas) => format!("scale {name} to {replicas}?"),
-            OperationKind::Restart => format!("replace all tasks of {name}, as an update does?"),
-            OperationKind::RollBack => {
-                format!("bring {name} back to the spec before its last change?")
-            }
-            OperationKind::Drain => format!("drain {name}, so that its tasks go elsewhere?"),
-            OperationKind::Activate => format!("let {name} take tasks?"),
+            OperationKind::Restart => format!("restart all tasks of {name} with a rolling update?"),
+            OperationKind::RollBack => format!("roll back {name} to its previous spec?"),
+            OperationKind::Drain => format!("drain {name} and reschedule its tasks?"),
+            OperationKind::Activate => format!("activate {name}?"),
         }
     }
 
-    /// Has the managers make it. Returns what was done, and their warnings.
+    /// Executes the operation. Returns a status message that includes any manager warnings.
     pub async fn execute(self, client: &Client) -> Result<String> {
         let (id, name) = (&self.id, &self.name);
         let (message, warnings) = match self.kind {
@@ -50,7 +48,7 @@ impl Operation {
                     if service::set_replicas(spec, replicas) {
                         return Ok(());
                     }
-                    bail!("{name} has one task on each node")
+                    bail!("cannot scale global service {name}")
                 });
                 (format!("{name} scaled to {replicas}"), update.await?.warnings)
             }
@@ -59,19 +57,19 @@ impl Operation {
                     spec.task.get_or_insert_default().force_update += 1;
                     Ok(())
                 });
-                (format!("the tasks of {name} are being replaced"), update.await?.warnings)
+                (format!("restarting tasks of {name}"), update.await?.warnings)
             }
             OperationKind::RollBack => {
                 let warnings = rollback::start(client, id, 0).await?.warnings;
-                (format!("{name} is being rolled back"), warnings)
+                (format!("rolling back {name}"), warnings)
             }
             OperationKind::Drain => {
                 set_availability(client, id, NodeAvailability::Drain).await?;
-                (format!("{name} is being drained"), Vec::new())
+                (format!("draining {name}"), Vec::new())
             }
             OperationKind::Activate => {
                 set_availability(client, id, NodeAvailability::Active).await?;
-                (format!("{name} takes tasks"), Vec::new())
+                (format!("{name} activated"), Vec::new())
             }
         };
         Ok(std::iter::once(message).chain(warnings).collect::<Vec<_>>().join("; "))

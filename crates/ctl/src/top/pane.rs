@@ -1,4 +1,4 @@
-//! The panes: each shows the objects of one kind as a table. Pure.
+//! Dashboard panes, each a table of one object type. Performs no I/O.
 
 mod events;
 mod nodes;
@@ -15,7 +15,7 @@ use super::table::{Cell, Column, Row, Tone};
 
 pub use tasks::{Scope, Selection};
 
-/// From this percentage on, memory and disks are shown as nearly full.
+/// Usage percentage at which memory and disk are highlighted.
 const HIGH_USAGE_PERCENT: u64 = 90;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Pane {
         }
     }
 
-    /// Its objects; of tasks, those that are selected.
+    /// Returns the rows of the pane. Tasks are filtered by `selection`.
     pub fn rows(self, state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
         match self {
             Self::Nodes => nodes::rows(state),
@@ -59,10 +59,10 @@ impl Pane {
     }
 }
 
-/// The time of CPUs that something uses: 100 % is one of them.
+/// Returns a CPU usage cell, where 100% is one CPU.
 fn cpu_cell(sample: Option<&UsageSample>) -> Cell {
     sample.map_or_else(Cell::unknown, |sample| {
-        // 1 % of a CPU is 10 million billionths of it.
+        // 1% of a CPU is 10^7 nano-CPUs.
         let text = format!("{:.1}%", sample.nano_cpus as f64 / 1e7);
         Cell::new(&text).sort_key(sample.nano_cpus)
     })
@@ -74,7 +74,7 @@ fn memory_cell(sample: Option<&UsageSample>) -> Cell {
     })
 }
 
-/// What is used of something that there is only so much of.
+/// Returns a cell with `used` as a percentage of `total`.
 fn percent_cell(used: u64, total: u64) -> Cell {
     let Some(percent) = used.saturating_mul(100).checked_div(total) else {
         return Cell::unknown();

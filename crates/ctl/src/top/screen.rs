@@ -1,4 +1,4 @@
-//! Draws what is known of the cluster, as the user has arranged it. Pure: it writes into a buffer.
+//! Renders the cluster state and view into a buffer. Performs no I/O.
 
 mod help;
 
@@ -13,14 +13,14 @@ use super::pane::{Pane, Scope};
 use super::table::{GAP, Row, Tone, layout_columns};
 use super::view::{Prompt, View, ViewContext};
 
-/// Columns and lines that are needed.
+/// Minimum terminal size in columns and lines.
 const MIN_SIZE: (u16, u16) = (60, 10);
-/// On a screen of so many lines, each pane has a part of them, whatever others need.
+/// Height at which each pane is guaranteed a minimum share of the screen.
 const LARGE_HEIGHT: u16 = 40;
-/// That part is one of so many.
+/// Divisor of the screen height that yields the guaranteed share.
 const MIN_SHARE_DIVISOR: u16 = 6;
 
-/// Draws the whole screen.
+/// Renders the entire screen.
 pub fn draw(buffer: &mut Buffer, view: &View, ctx: &ViewContext<'_>, use_color: bool) {
     Screen { buffer, view, ctx, use_color }.draw();
 }
@@ -38,7 +38,7 @@ impl Screen<'_> {
         let ((columns, lines), (width, height)) = (MIN_SIZE, (area.width, area.height));
         if width < columns || height < lines {
             let text = format!(
-                "this terminal is too small: {columns} columns and {lines} lines are needed"
+                "terminal too small: at least {columns} columns and {lines} lines required"
             );
             Paragraph::new(text).wrap(Wrap { trim: true }).render(area, self.buffer);
             return;
@@ -57,7 +57,7 @@ impl Screen<'_> {
         }
     }
 
-    /// How the cluster is, or that this is not known.
+    /// Renders the cluster summary, or a warning if the state is stale.
     fn draw_header(&mut self, area: Rect) {
         let state = self.ctx.state;
         if let Some(warning) = state.stale_warning(self.ctx.now) {
@@ -66,7 +66,7 @@ impl Screen<'_> {
             return self.draw_text(area, &warning, style);
         }
         let ready = state.nodes.values().filter(|node| node.is_ready()).count();
-        // One that has failed is still to run.
+        // Failed tasks still count toward the desired total.
         let should_run = |task: &&Task| task.should_run() && task.state() != TaskState::Complete;
         let desired = || state.tasks.values().filter(should_run);
         let running = desired().filter(|task| task.state() == TaskState::Running).count();
@@ -79,7 +79,7 @@ impl Screen<'_> {
         self.draw_text(area, &text, Style::new());
     }
 
-    /// What is asked, what was done, or what can be.
+    /// Renders the active prompt, the last status message, or the key hints.
     fn draw_footer(&mut self, area: Rect) {
         let view = self.view;
         let (text, tone) = match (&view.prompt, &view.status) {
@@ -87,12 +87,12 @@ impl Screen<'_> {
                 (message.text.clone(), if message.is_error { Tone::Bad } else { Tone::Good })
             }
             (Prompt::None, None) => (help::keys(view.pane).to_owned(), Tone::Faint),
-            (Prompt::Help, _) => ("any key goes back".to_owned(), Tone::Faint),
+            (Prompt::Help, _) => ("press any key to return".to_owned(), Tone::Faint),
             (Prompt::Filter, _) => {
-                (format!("only with: {}_", view.pane_state(view.pane).filter), Tone::Plain)
+                (format!("filter: {}_", view.pane_state(view.pane).filter), Tone::Plain)
             }
             (Prompt::Replicas { name, input, .. }, _) => {
-                (format!("scale {name} to: {input}_   Enter does it, Esc does not"), Tone::Busy)
+                (format!("scale {name} to: {input}_   Enter to confirm, Esc to cancel"), Tone::Busy)
             }
             (Prompt::Confirm(change), _) => {
                 (format!("{} y/n", change.confirmation_prompt()), Tone::Busy)
@@ -102,7 +102,7 @@ impl Screen<'_> {
         self.draw_text(area, &text, self.style(tone));
     }
 
-    /// Draws the title of a pane, and below it the names of its columns and as many rows as fit.
+    /// Renders the title, column headers and visible rows of a pane.
     fn draw_pane(&mut self, area: Rect, draw_pane: Pane, rows: &[Row]) {
         let sheet = self.view.pane_state(draw_pane);
         let selected = sheet.selected_index(rows);
@@ -121,7 +121,7 @@ impl Screen<'_> {
             x += width + GAP;
         }
         let capacity = usize::from(area.height - 2);
-        // The chosen row stays in the middle, so that what is around it can be seen.
+        // Keep the selected row centered.
         let first = selected.saturating_sub(capacity / 2).min(rows.len().saturating_sub(capacity));
         let visible = rows.iter().enumerate().skip(first).take(capacity);
         for (y, (index, row)) in (area.y + 2..).zip(visible) {
@@ -142,7 +142,7 @@ impl Screen<'_> {
         }
     }
 
-    /// The name of a pane, and what it shows.
+    /// Returns the pane title with its row count and active filters.
     fn title(&self, pane: Pane, selected: usize, rows: usize) -> Line<'static> {
         let is_focused = pane == self.view.pane && rows > 0;
         let mut details =
@@ -159,11 +159,11 @@ impl Screen<'_> {
                 }
             });
             details.extend(
-                self.view.selection.include_terminated.then(|| "with ended ones".to_owned()),
+                self.view.selection.include_terminated.then(|| "including terminated".to_owned()),
             );
         }
         let filter = &self.view.pane_state(pane).filter;
-        details.extend((!filter.is_empty()).then(|| format!("with \"{filter}\"")));
+        details.extend((!filter.is_empty()).then(|| format!("filter \"{filter}\"")));
         let details = swarm_api::sanitize::escape_single_line(&details.join(", ")).into_owned();
         let modifier = if pane == self.view.pane { Modifier::REVERSED } else { Modifier::BOLD };
         let name = format!(" {} {} ", pane as usize + 1, pane.name());
@@ -171,7 +171,7 @@ impl Screen<'_> {
         Line::from(vec![name, Span::raw(format!(" {details}"))])
     }
 
-    /// Writes a text into a line of the screen. One that is too long ends in dots.
+    /// Writes `text` to one line, truncating it with an ellipsis if necessary.
     fn draw_text(&mut self, line: Rect, text: &str, style: Style) {
         let line = line.intersection(self.buffer.area);
         if line.is_empty() {
@@ -197,14 +197,14 @@ impl Screen<'_> {
     }
 }
 
-/// Shares lines out among the panes, which have so many rows. Each has one for its title. Then comes the one `here`, and what it
-/// does not need is for the others.
+/// Distributes `total` lines among the panes according to their row counts. Each pane receives one title line. The
+/// `focused` pane has priority for the remaining lines.
 fn pane_heights(
     rows: [usize; Pane::ALL.len()],
     focused: Pane,
     total: u16,
 ) -> [u16; Pane::ALL.len()] {
-    // The names of columns are needed where there is a row.
+    // A non-empty pane needs an extra line for the column headers.
     let needed = rows.map(|rows| match rows {
         0 => 0,
         rows => u16::try_from(rows).unwrap_or(u16::MAX).saturating_add(1),

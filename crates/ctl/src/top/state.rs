@@ -1,4 +1,4 @@
-//! What is known of the cluster, from what the managers tell. Pure: the time is passed in.
+//! Cluster state, built from manager updates. Performs no I/O; the caller provides the current time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
@@ -12,41 +12,41 @@ use swarm_docker_types::time::human_duration;
 
 use super::event::{self, Event, EventMessage};
 
-/// Events that are remembered: more than anybody reads back.
+/// Maximum number of events to retain.
 const MAX_EVENTS: usize = 500;
-/// What is known counts as true for so long after the managers have said so.
+/// Time after the last confirmation from a manager at which the state is considered stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);
 
-/// One moment, as both clocks have it.
+/// The current monotonic and wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// For what has passed since another moment here.
+    /// Monotonic time, for local durations.
     pub instant: Instant,
-    /// For what has passed since the times that objects have.
+    /// Wall-clock time, for comparison with object timestamps.
     pub time: SystemTime,
 }
 
-/// What comes from the managers.
+/// An update from the managers.
 #[derive(Debug)]
 pub enum Update {
-    /// All that there is.
+    /// Complete cluster state.
     Snapshot {
         nodes: Vec<Node>,
         services: Vec<Service>,
         tasks: Vec<Task>,
     },
-    /// All nodes with what changes do not tell: who leads, and which managers are reached.
+    /// All nodes, including the leader and reachability status that watch events omit.
     Managers(Vec<Node>),
     Changed(Vec<WatchEvent>),
-    /// Nothing has changed until now.
+    /// Confirms that the state is still current.
     Unchanged,
-    /// No manager answers, and why.
+    /// No manager is reachable; contains the error.
     Unreachable(String),
-    /// What is used. None if the managers do not measure it.
+    /// Resource usage, or `None` if the managers do not provide it.
     Usage(Option<GetUsageResponse>),
 }
 
-/// What was measured last, by ids.
+/// Latest usage samples by object ID.
 #[derive(Debug, Default)]
 pub struct Usage {
     pub nodes: BTreeMap<String, UsageSample>,
@@ -54,16 +54,16 @@ pub struct Usage {
     pub tasks: BTreeMap<String, UsageSample>,
 }
 
-/// The cluster, by ids.
+/// Cluster objects by ID.
 #[derive(Debug, Default)]
 pub struct State {
     pub nodes: BTreeMap<String, Node>,
     pub services: BTreeMap<String, Service>,
     pub tasks: BTreeMap<String, Task>,
     pub usage: Usage,
-    /// The newest first.
+    /// Recent events, newest first.
     pub events: VecDeque<Event>,
-    /// When the managers have last said that this is true.
+    /// Time at which a manager last confirmed the state.
     confirmed: Option<Instant>,
     last_error: String,
 }
@@ -114,7 +114,7 @@ impl State {
         self.events.truncate(MAX_EVENTS);
     }
 
-    /// Takes a changed object over, and says what is of interest.
+    /// Stores a changed object and returns the resulting event, if any.
     fn apply_object(&mut self, object: &Object, removed: bool) -> EventMessage {
         if let Some(task) = Task::from_object(object) {
             let previous = upsert(&mut self.tasks, task, removed)?;
@@ -127,7 +127,7 @@ impl State {
         }
         let node = Node::from_object(object)?;
         let previous = upsert(&mut self.nodes, node, removed)?;
-        // Changes do not tell who leads.
+        // Watch events omit leader and reachability status.
         if let Some(existing) = self.nodes.get_mut(&node.id)
             && let (Some(status), Some(previous)) = (&mut existing.manager_status, &previous)
             && let Some(previous) = &previous.manager_status
@@ -137,15 +137,15 @@ impl State {
         event::node_event(previous.as_ref(), node, removed)
     }
 
-    /// Why what is known may not be true now. None while the managers confirm it.
+    /// Returns a warning if the state may be outdated, or `None` if it was confirmed recently.
     pub fn stale_warning(&self, now: Now) -> Option<String> {
         let age = match self
             .confirmed
             .map(|confirmed_at| now.instant.saturating_duration_since(confirmed_at))
         {
             Some(age) if age <= STALE_AFTER => return None,
-            Some(age) => format!("this was so {} ago", human_duration(age).to_lowercase()),
-            None => "nothing is known yet".to_owned(),
+            Some(age) => format!("last updated {} ago", human_duration(age).to_lowercase()),
+            None => "waiting for cluster state".to_owned(),
         };
         Some(if self.last_error.is_empty() { age } else { format!("{age}: {}", self.last_error) })
     }
@@ -155,8 +155,8 @@ fn by_id<T: Stored>(objects: Vec<T>) -> BTreeMap<String, T> {
     objects.into_iter().map(|object| (object.id().to_owned(), object)).collect()
 }
 
-/// Takes a changed object over, and gives the one before it. None if the change is older than what is known: a list may be
-/// newer than the changes that come after it.
+/// Stores or removes `object` and returns its previous value. Returns `None` for an outdated change, because a snapshot
+/// may be newer than the events that follow it.
 fn upsert<T: Stored>(
     existing: &mut BTreeMap<String, T>,
     object: &T,
@@ -226,12 +226,12 @@ mod tests {
     fn state_is_stale_after_two_seconds() {
         let (mut state, now) = (State::default(), now());
         let later = |seconds| Now { instant: now.instant + Duration::from_secs(seconds), ..now };
-        assert_eq!(state.stale_warning(now).as_deref(), Some("nothing is known yet"));
+        assert_eq!(state.stale_warning(now).as_deref(), Some("waiting for cluster state"));
         state.apply(Update::Unchanged, now);
         assert_eq!(state.stale_warning(later(2)), None);
         state.apply(Update::Unreachable("no leader".into()), later(3));
         let warning = state.stale_warning(later(5));
-        assert_eq!(warning.as_deref(), Some("this was so 5 seconds ago: no leader"));
+        assert_eq!(warning.as_deref(), Some("last updated 5 seconds ago: no leader"));
         state.apply(Update::Unchanged, later(6));
         assert_eq!(state.stale_warning(later(7)), None);
     }

@@ -1,4 +1,4 @@
-//! Tables: what their cells say and mean, how rows are ordered, and which columns fit into a pane. Pure.
+//! Table model: cells, sort order and column layout. Performs no I/O.
 
 use std::cmp::Ordering;
 
@@ -6,31 +6,31 @@ use swarm_api::sanitize::escape_single_line;
 
 use crate::natural_sort::natural_cmp;
 
-/// Free columns of the screen between two cells.
+/// Spacing between columns, in characters.
 pub const GAP: u16 = 1;
 
-/// What a text means. Colours show nothing else.
+/// Semantic style of a text, which determines its color.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tone {
     #[default]
     Plain,
-    /// It is as it should be.
+    /// Healthy state.
     Good,
-    /// It is on its way.
+    /// In transition.
     Busy,
-    /// It is wrong.
+    /// Failed or unhealthy.
     Bad,
-    /// It is over, or matters little.
+    /// Finished or unimportant.
     Faint,
 }
 
-/// One text of a table.
+/// A table cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cell {
-    /// Without anything that a terminal would obey.
+    /// Cell text with control characters escaped.
     pub text: String,
     pub tone: Tone,
-    /// Orders it among the cells of its column, in place of the text.
+    /// Numeric sort key that overrides the text.
     sort_key: Option<u64>,
 }
 
@@ -39,7 +39,7 @@ impl Cell {
         Self { text: escape_single_line(text).into_owned(), ..Self::default() }
     }
 
-    /// That of a value which nobody has measured.
+    /// Returns the placeholder for a missing measurement.
     pub fn unknown() -> Self {
         Self { tone: Tone::Faint, ..Self::new("–") }
     }
@@ -62,25 +62,25 @@ impl Cell {
     }
 }
 
-/// An object in a table.
+/// A table row for one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     pub id: String,
-    /// One for each column.
+    /// One cell per column.
     pub cells: Vec<Cell>,
 }
 
-/// A column of a table.
+/// A table column.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
     pub name: &'static str,
-    /// The least that it gets of the screen.
+    /// Minimum width.
     width: u16,
-    /// Whether it gets a part of what is left.
+    /// Whether the column expands to fill spare width.
     grows: bool,
-    /// Width of the narrowest pane that has it.
+    /// Minimum pane width at which the column is visible.
     min_pane_width: u16,
-    /// Whether the largest value comes first.
+    /// Whether the default sort order is descending.
     pub is_descending: bool,
 }
 
@@ -102,7 +102,7 @@ impl Column {
     }
 }
 
-/// The columns that a pane of this width has, by their places, and the width of each.
+/// Returns the index and width of each column that is visible at `pane_width`.
 pub fn layout_columns(columns: &[Column], pane_width: u16) -> Vec<(usize, u16)> {
     let visible =
         || columns.iter().enumerate().filter(|(_, column)| column.min_pane_width <= pane_width);

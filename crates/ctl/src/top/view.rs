@@ -1,4 +1,4 @@
-//! What the user sees and has chosen, and what keys do. Pure: what is to be done outside is returned as an [`Action`].
+//! UI state and key handling. Performs no I/O; side effects are returned as an [`Action`].
 
 mod action;
 mod pane_state;
@@ -13,31 +13,31 @@ use super::table::{Row, layout_columns};
 pub use action::Action;
 pub use pane_state::PaneState;
 
-/// What keys have an effect on.
+/// Inputs for rendering and key handling.
 #[derive(Clone, Copy)]
 pub struct ViewContext<'a> {
     pub state: &'a State,
     pub now: Now,
-    /// Columns of the screen.
+    /// Terminal width in columns.
     pub width: u16,
 }
 
-/// What the last line asks for.
+/// The active prompt in the footer.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub enum Prompt {
     #[default]
     None,
-    /// All keys are shown.
+    /// The help screen is displayed.
     Help,
-    /// A text that rows are to have.
+    /// Filter text input.
     Filter,
-    /// A number of tasks for the service with this id and name.
+    /// Replica count input for a service.
     Replicas { id: String, name: String, input: String },
-    /// Yes or no.
+    /// Confirmation of an operation.
     Confirm(Operation),
 }
 
-/// The outcome of what was done.
+/// Result of the last operation.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StatusMessage {
     pub text: String,
@@ -46,7 +46,7 @@ pub struct StatusMessage {
 
 #[derive(Debug, Default)]
 pub struct View {
-    /// The one that has the keys.
+    /// The focused pane.
     pub pane: Pane,
     pub selection: Selection,
     pub prompt: Prompt,
@@ -59,20 +59,20 @@ impl View {
         &self.pane_states[pane as usize]
     }
 
-    /// The rows of a pane, filtered and in order.
+    /// Returns the filtered and sorted rows of `pane`.
     pub fn rows(&self, pane: Pane, ctx: &ViewContext<'_>) -> Vec<Row> {
         let rows = pane.rows(ctx.state, &self.selection, ctx.now.time);
         self.pane_state(pane).filter_and_sort(rows, pane.columns())
     }
 
-    /// Tells the outcome of a change.
+    /// Displays the result of an operation in the footer.
     pub fn set_status(&mut self, result: anyhow::Result<String>) {
         let is_error = result.is_err();
         let text = result.unwrap_or_else(|error| format!("{error:#}"));
         self.status = Some(StatusMessage { text, is_error });
     }
 
-    /// Does what a key is for.
+    /// Handles a key press and returns the resulting action, if any.
     pub fn handle_key(&mut self, key: KeyEvent, ctx: &ViewContext<'_>) -> Option<Action> {
         self.status = None;
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
@@ -89,7 +89,7 @@ impl View {
                 if matches!(key.code, KeyCode::Char('y' | 'Y')) {
                     return Some(Action::Execute(operation));
                 }
-                self.set_status(Ok("nothing was changed".to_owned()));
+                self.set_status(Ok("canceled".to_owned()));
             }
         }
         None
@@ -162,12 +162,12 @@ impl View {
         None
     }
 
-    /// Gives the keys to another pane, so many further on.
+    /// Moves the focus forward by `offset` panes.
     fn cycle_pane(&mut self, offset: usize) {
         self.pane = Pane::ALL[(self.pane as usize + offset) % Pane::ALL.len()];
     }
 
-    /// Orders rows by the next column that is shown, or the other way round.
+    /// Sorts by the previous or next visible column, or reverses the sort order.
     fn sort(&mut self, key: KeyCode, width: u16) {
         let columns: Vec<usize> = layout_columns(self.pane.columns(), width)
             .into_iter()
@@ -186,7 +186,7 @@ impl View {
         (pane_state.column, pane_state.is_reversed) = (columns[next % columns.len()], false);
     }
 
-    /// Leaves what was chosen last: a filter, or the tasks of one service or node.
+    /// Clears the filter or, if there is none, returns from the tasks of a service or node.
     fn go_back(&mut self) {
         let filter = &mut self.pane_states[self.pane as usize].filter;
         if !filter.is_empty() {

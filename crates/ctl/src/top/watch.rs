@@ -1,4 +1,4 @@
-//! Follows the cluster by the managers' stream of changes, through whichever manager answers, and asks what is used.
+//! Watches the cluster through any reachable manager and polls resource usage.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use tonic::{Status, Streaming};
 use super::state::Update;
 use crate::client::{Client, call};
 
-/// News that wait to be shown. More, and the managers' stream waits.
+/// Capacity of the update channel. A full channel applies backpressure to the watch stream.
 const CHANNEL_CAPACITY: usize = 64;
-/// After such a silence the stream is opened anew: that it opens shows that nothing has changed.
+/// Idle time after which the stream is reopened. A successful reopen confirms that the state is current.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A manager that has not answered by then is given up for another one.
+/// Time to wait for a manager before trying another.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two attempts to find a manager that answers.
+/// Delay between reconnect attempts.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// Between two questions for what is used, which nodes measure every few seconds.
+/// Interval between usage requests. Nodes sample usage every few seconds.
 const USAGE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What comes from the managers. It ends when this is dropped.
+/// Background tasks that stream cluster updates. They are aborted on drop.
 pub struct ClusterWatch {
     pub updates: mpsc::Receiver<Update>,
     client: watch::Receiver<Client>,
@@ -42,18 +42,18 @@ impl ClusterWatch {
         Self { updates, client, _tasks: tasks.map(AbortOnDropHandle::new) }
     }
 
-    /// The connection that was found to work last.
+    /// Returns the most recently working client.
     pub fn client(&self) -> Client {
         self.client.borrow().clone()
     }
 }
 
-/// Nobody listens to the news any more.
+/// The update receiver was dropped.
 struct ReceiverClosed;
 
-/// Why a stream of changes is over.
+/// Reason why a watch stream stopped.
 enum StreamEnd {
-    /// It was silent.
+    /// No message arrived within [`IDLE_TIMEOUT`].
     Idle,
     Failed(anyhow::Error),
 }
@@ -61,7 +61,7 @@ enum StreamEnd {
 struct Watcher {
     client_tx: watch::Sender<Client>,
     updates: mpsc::Sender<Update>,
-    /// Version up to which everything was told. 0: nothing was.
+    /// Last store version that was forwarded, or 0 if a snapshot is required.
     version: u64,
 }
 
@@ -90,7 +90,7 @@ impl Watcher {
         }
     }
 
-    /// Tells what changes until the stream is silent or broken. Who leads is read if it `is_new`.
+    /// Forwards changes until the stream is idle or fails. If `reconnected` is set, manager status is refreshed first.
     async fn listen(
         &mut self,
         client: &Client,
@@ -114,7 +114,7 @@ impl Watcher {
                     self.version = message.version;
                     self.send(Update::Changed(message.events)).await?;
                 }
-                Ok(Ok(None)) => return Ok(StreamEnd::Failed(anyhow!("the manager has ended"))),
+                Ok(Ok(None)) => return Ok(StreamEnd::Failed(anyhow!("manager closed the stream"))),
                 Ok(Err(status)) => {
                     return Ok(StreamEnd::Failed(explain_status(client, status).await));
                 }
@@ -122,7 +122,7 @@ impl Watcher {
         }
     }
 
-    /// Opens the stream where the last one has ended, and reads what it does not tell.
+    /// Resumes the stream from the last version and fetches any state that the stream does not provide.
     async fn open(
         &mut self,
         client: &Client,
@@ -135,14 +135,14 @@ impl Watcher {
             WatchRequest { selectors, resume_from: self.version, include_previous: false };
         let opened = async {
             let mut stream = client.watch().watch(request).await?.into_inner();
-            // It comes at once, and says from when on all changes are told.
+            // The first message arrives immediately and contains the version at which the stream starts.
             let first = stream.message().await?.unwrap_or_default();
             Ok::<_, Status>((stream, first))
         };
         let (stream, first) = match timeout(REQUEST_TIMEOUT, opened).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return Err(explain_status(client, status).await),
-            Err(_) => return Err(anyhow!("no manager answers")),
+            Err(_) => return Err(anyhow!("no manager is responding")),
         };
         let update = if self.version == 0 || first.resync {
             read_snapshot(client).await?
@@ -160,7 +160,7 @@ impl Watcher {
     }
 }
 
-/// Why a manager has refused, unless finding that out takes long too.
+/// Converts `status` to a detailed error, falling back to its message if that times out.
 async fn explain_status(client: &Client, status: Status) -> anyhow::Error {
     let text = status.message().to_owned();
     timeout(REQUEST_TIMEOUT, client.explain(status)).await.unwrap_or_else(|_| anyhow!(text))
@@ -175,7 +175,7 @@ async fn read_snapshot(client: &Client) -> Result<Update> {
     })
 }
 
-/// Tells what is used, again and again. Managers that do not measure it are asked again too: others may.
+/// Polls resource usage. Polling continues after errors because another manager may support it.
 async fn poll_usage(client: watch::Receiver<Client>, sender: mpsc::Sender<Update>) {
     loop {
         let mut usage = client.borrow().usage();

@@ -12,7 +12,7 @@ use swarm_web_ui::{Deploy, DeployFuture, Deployment};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// The variables that are needed to find the cluster and to connect to it.
+/// Environment variables required to locate and connect to the cluster.
 const INHERITED: [&str; 10] = [
     "DOCKER_CERT_PATH",
     "DOCKER_HOST",
@@ -25,7 +25,7 @@ const INHERITED: [&str; 10] = [
     "SWARM_HOST",
     "XDG_CONFIG_HOME",
 ];
-/// Those that Docker's credential helpers need, to resolve private images.
+/// Environment variables that Docker credential helpers require to resolve private images.
 const INHERITED_FOR_REGISTRIES: [&str; 3] =
     ["DBUS_SESSION_BUS_ADDRESS", "DOCKER_CONFIG", "XDG_RUNTIME_DIR"];
 /// Memory limit of the subprocess.
@@ -64,13 +64,13 @@ async fn run(target: Vec<String>, deployment: &Deployment) -> Result<Output> {
     let inherited = INHERITED.into_iter().chain(INHERITED_FOR_REGISTRIES);
     command.env_clear().envs(inherited.filter_map(|name| Some((name, std::env::var_os(name)?))));
     command.args(target).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
-    // The other pages show the progress.
+    // Detach, because the UI displays the progress separately.
     command.arg(if deployment.is_dry_run() { "--dry-run" } else { "--detach=true" });
     command.args(deployment.prune.then_some("--prune")).args(["--", &deployment.stack]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().context("run swarmctl stack deploy")?;
-    // It waits for its input, so the limits apply before it parses anything.
-    set_limits(&child).context("limit the resources of swarmctl stack deploy")?;
+    let mut child = command.spawn().context("failed to run swarmctl stack deploy")?;
+    // The child blocks on stdin, so the limits apply before it parses any input.
+    set_limits(&child).context("failed to set resource limits for swarmctl stack deploy")?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(deployment.file.as_bytes()).await?;
     }
@@ -79,7 +79,7 @@ async fn run(target: Vec<String>, deployment: &Deployment) -> Result<Output> {
 
 fn set_limits(child: &Child) -> Result<()> {
     let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-    let pid = pid.context("it has already exited")?;
+    let pid = pid.context("process has already exited")?;
     for (resource, max) in
         [(Resource::Data, MAX_MEMORY_BYTES), (Resource::Cpu, MAX_CPU_SECONDS), (Resource::Core, 0)]
     {

@@ -7,24 +7,24 @@ use swarm_api::{CreateVolumeRequest, mount};
 use crate::client::{Client, local_response};
 use crate::{labels, output};
 
-/// Flags of `volume create`.
+/// Options for `volume create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Label; repeatable
+    /// Set metadata for a volume
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     #[arg(short, long, hide = true, default_value = "local")]
     driver: String,
-    /// What is mounted as the volume: type=, o= and device=, as type=nfs; repeatable
+    /// Set driver specific options: type, o and device (e.g. "type=nfs")
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Name; a random one if none is given
+    /// Volume name (default: randomly generated)
     #[arg(value_name = "VOLUME")]
     name: Option<String>,
 }
 
 impl CreateFlags {
-    /// Makes the volume and shows its name.
+    /// Creates the volume and prints its name.
     pub async fn run(self, client: &Client) -> Result<()> {
         mount::check_driver(&self.driver)?;
         let options = labels::parse(&self.opt)?;

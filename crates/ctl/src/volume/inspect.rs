@@ -8,20 +8,20 @@ use crate::client::Client;
 use crate::engine::path;
 use crate::inspect::{FormatFlags, print};
 
-/// Flags of `volume inspect`.
+/// Options for `volume inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
     form: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
-    /// Volumes
+    /// Volume names
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
 }
 
 impl InspectFlags {
-    /// Shows the volumes.
+    /// Prints detailed information on each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
         let engine = self.node.engine(client);
         let (mut volumes, mut errors) = (Vec::new(), Vec::new());

@@ -16,10 +16,10 @@ const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const FILTERS: FilterKeys =
     FilterKeys(&[("dangling", BOOL_VALUES), ("driver", &[]), ("label", &[]), ("name", &[])]);
 
-/// Flags of `volume ls`.
+/// Options for `volume ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Only volumes with this; repeatable
+    /// Provide filter values (e.g. "dangling=true")
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

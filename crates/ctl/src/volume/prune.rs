@@ -13,16 +13,16 @@ use crate::{input, output};
 
 const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);
 
-/// Flags of `volume prune`.
+/// Options for `volume prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Also those that somebody has given a name
+    /// Remove all unused volumes, not just anonymous ones
     #[arg(short, long)]
     all: bool,
-    /// Only volumes with this; repeatable
+    /// Provide filter values (e.g. "label=<label>")
     #[arg(long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Do not ask first
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -30,10 +30,10 @@ pub struct PruneFlags {
 }
 
 impl PruneFlags {
-    /// Removes volumes that no container has.
+    /// Removes the volumes that are not used by any container.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let kind = if self.all { "volumes" } else { "volumes without a name" };
-        let prompt = format!("This removes all {kind} of the node that no container uses");
+        let kind = if self.all { "volumes" } else { "anonymous volumes" };
+        let prompt = format!("This will remove all unused {kind} on the node");
         if !self.force && !input::confirm(&prompt).await? {
             return Ok(());
         }

@@ -8,19 +8,19 @@ use crate::client::{Client, local_response};
 use crate::error::join_errors;
 use crate::output;
 
-/// Flags of `volume rm`.
+/// Options for `volume rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// No error for a volume that does not exist
+    /// Do not fail if a volume does not exist
     #[arg(short, long)]
     force: bool,
-    /// Volumes
+    /// Volume names
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
 }
 
 impl RmFlags {
-    /// Removes the volumes.
+    /// Removes each volume.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut errors = Vec::new();
         for name in self.volumes {

@@ -1,4 +1,4 @@
-//! NSD, an authoritative name server that the resolver is compared with.
+//! Runs NSD, an authoritative DNS server, as a baseline for the resolver benchmark.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,19 +12,20 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// How long NSD may take to read its zone.
+/// Timeout for NSD to load its zone.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running NSD. It ends when dropped.
+/// A running NSD process, terminated on drop.
 pub struct Nsd {
     process: Child,
     pub address: SocketAddr,
 }
 
 impl Nsd {
-    /// Starts NSD with one process for queries, on the processors of the calling thread. None if it is not installed.
+    /// Starts NSD with a single server process that inherits the CPU affinity of the calling thread. Returns `None` if
+    /// NSD is not installed.
     pub fn start(dir: &Path, records: &[(String, Ipv4Addr)]) -> io::Result<Option<Self>> {
-        // The socket is dropped at once, and nothing else takes the port meanwhile.
+        // Pick a free port. The socket is closed immediately; assume that the port is not reused before NSD binds it.
         let address = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         fs::write(dir.join("zone"), zone_file(records))?;
         let config = dir.join("nsd.conf");
@@ -41,14 +42,14 @@ impl Nsd {
         Ok(Some(server))
     }
 
-    /// Waits until it answers.
+    /// Waits until the server responds to queries.
     fn wait_ready(&self) -> io::Result<()> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.connect(self.address)?;
         socket.set_read_timeout(Some(Duration::from_millis(50)))?;
         let start = Instant::now();
         loop {
-            // This query is for the name servers of the root.
+            // NS query for the root zone.
             let send_result = socket.send(&[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1]);
             match send_result.and_then(|_| socket.recv(&mut [0; 512])) {
                 Ok(_) => return Ok(()),
@@ -61,7 +62,7 @@ impl Nsd {
 
 impl Drop for Nsd {
     fn drop(&mut self) {
-        // NSD ends its other processes only after this signal.
+        // NSD only terminates its child processes on SIGTERM.
         let process = Pid::from_raw(self.process.id().cast_signed());
         let _ = kill(process, Signal::SIGTERM).map(|()| self.process.wait());
     }
@@ -70,7 +71,7 @@ impl Drop for Nsd {
 fn zone_file(records: &[(String, Ipv4Addr)]) -> String {
     let mut text = "$ORIGIN .\n$TTL 10\n. SOA a. b. 1 3600 600 86400 60\n. NS a.\n".to_owned();
     for (name, address) in records {
-        // Writing to a string always succeeds.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{name} A {address}");
     }
     text

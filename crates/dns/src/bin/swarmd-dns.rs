@@ -1,4 +1,4 @@
-//! `swarmd-dns`: the process that resolves names for the containers of a node. `swarmd` starts it.
+//! `swarmd-dns`: embedded DNS server for the containers on a node. Started by `swarmd`.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -19,18 +19,18 @@ fn main() -> ExitCode {
     let log = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(level))
         .with_writer(std::io::stderr)
-        // Otherwise a line that cannot be written to a full disk would cause a panic.
+        // Avoid panicking when a log line cannot be written because the disk is full.
         .log_internal_errors(false);
     match format {
         "json" => log.json().init(),
         _ => log.with_ansi(false).init(),
     }
-    // This fails only if the process leads a session already.
+    // Fails only if the process is already a session leader.
     let _ = nix::unistd::setsid();
     match swarm_dns::process::run(Path::new(socket)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(%error, "swarmd-dns has failed");
+            tracing::error!(%error, "swarmd-dns failed");
             ExitCode::FAILURE
         }
     }

@@ -1,4 +1,4 @@
-//! Replies of upstream servers, and times that the tests choose.
+//! Cache tests using synthetic upstream responses and a simulated clock.
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::rdata::{A, SOA};
@@ -82,7 +82,10 @@ fn negative_entries_use_soa_minimum_ttl() {
     assert!(fixture.get(&request, 20).is_none());
     let without_soa = query(1, "silent.example.com.");
     fixture.put(&without_soa, &reply(&without_soa, ResponseCode::NXDomain, Vec::new(), None));
-    assert!(fixture.get(&without_soa, 0).is_none(), "nothing says how long");
+    assert!(
+        fixture.get(&without_soa, 0).is_none(),
+        "negative reply without SOA should not be cached"
+    );
 }
 
 #[test]
@@ -99,7 +102,7 @@ fn skips_failed_truncated_and_mismatched_replies() {
     fixture.put(&request, &reply(&other, ResponseCode::NoError, vec![address(60)], None));
     assert!(fixture.get(&request, 0).is_none());
     fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(0)], None));
-    assert!(fixture.get(&request, 0).is_none(), "not to be kept at all");
+    assert!(fixture.get(&request, 0).is_none(), "reply with zero TTL should not be cached");
     for malformed in [&b""[..], &[0; 12], &request[..20]] {
         fixture.put(&request, malformed);
         fixture.put(malformed, &request);
@@ -129,7 +132,7 @@ fn enforces_max_age_and_evicts_oldest_entry() {
         let request = query(1, &format!("n{n}.example.com."));
         fixture.put(&request, &reply(&request, ResponseCode::NoError, vec![address(60)], None));
     }
-    assert!(fixture.get(&request, 0).is_none(), "it was the oldest");
+    assert!(fixture.get(&request, 0).is_none(), "oldest entry should be evicted");
     assert!(fixture.get(&query(1, "n0.example.com."), 0).is_some());
     assert_eq!(fixture.cache.0.lock().entries.len(), MAX_ENTRIES);
     assert_eq!(fixture.cache.0.lock().order.len(), MAX_ENTRIES);

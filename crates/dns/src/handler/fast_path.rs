@@ -1,6 +1,6 @@
-//! Answers the most frequent queries, those for the addresses of a name and without options, without decoding them: that saves
-//! most of the resolver's time outside of the kernel. The replies have the same bytes as those of
-//! [`answer`](mod@crate::answer). Pure.
+//! Fast path for the most common queries: plain A and AAAA lookups without options. Skipping the full decoder saves most
+//! of the resolver's user-space CPU time. Responses are byte-for-byte identical to the slow path in
+//! [`handler`](mod@crate::handler).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use crate::lookup::{LookupResult, lookup};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
 use crate::zone::Zone;
 
-/// Size of a UDP reply that every client accepts (RFC 1035 §4.2.1). Larger replies are not made here.
+/// Maximum UDP response size accepted by all clients (RFC 1035 §4.2.1). Larger responses use the slow path.
 const MAX_REPLY_SIZE: usize = 512;
 
-/// The numbers of questions and records: one question and no records.
+/// Expected header section counts: one question and no records.
 const SECTION_COUNTS: [u8; 8] = [0, 1, 0, 0, 0, 0, 0, 0];
 const CLASS_IN: [u8; 2] = [0, 1];
-/// A flag in the third byte of a message. Queries with any other flag there are not answered here.
+/// RD flag in the third header byte. Queries with any other bit set in this byte use the slow path.
 const RECURSION_DESIRED: u8 = 0x01;
-/// A flag in the fourth byte of a message.
+/// RA flag in the fourth header byte.
 const RECURSION_AVAILABLE: u8 = 0x80;
-/// The name of a record, as a pointer to the name of the question (RFC 1035 §4.1.4).
+/// Compression pointer to the question name (RFC 1035 §4.1.4).
 const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_BYTES as u8];
 
-/// The reply to such a query, if the zones have the name.
+/// Builds the response. Returns `None` if the query is not eligible for the fast path or the name is unknown.
 pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
     let flags = query.get(2..4)?;
     if flags[0] & !RECURSION_DESIRED != 0
@@ -61,7 +61,7 @@ pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Op
     (reply.len() <= MAX_REPLY_SIZE).then_some(reply)
 }
 
-/// The name as text. None if a label has characters that must be escaped.
+/// Decodes a name to its dotted form. Returns `None` if a label contains characters that require escaping.
 fn decode_name(labels: &[u8]) -> Option<String> {
     let mut name = String::with_capacity(labels.len());
     let mut rest = labels;

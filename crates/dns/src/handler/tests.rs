@@ -1,4 +1,4 @@
-//! Queries and replies as bytes, without sockets.
+//! Wire-format tests for query handling.
 
 use std::collections::HashSet;
 
@@ -104,7 +104,7 @@ fn shuffles_addresses() {
     for _ in 0..100 {
         let Decision::Reply(reply) = handle_query(&bytes, Transport::Udp, &zones, 0, &mut rng)
         else {
-            panic!("not answered")
+            panic!("expected a reply")
         };
         let reply = Message::from_vec(&reply).unwrap();
         assert_eq!(reply.answers.len(), 5);
@@ -119,7 +119,7 @@ fn forwards_unknown_names_unless_ndots_applies() {
     assert_eq!(handle_query(&bytes, Transport::Udp, &zones(0), 0, &mut rng()), Decision::Forward);
     let Decision::Reply(reply) = handle_query(&bytes, Transport::Udp, &zones(0), 1, &mut rng())
     else {
-        panic!("forwarded")
+        panic!("expected a reply")
     };
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!(reply.metadata.response_code, ResponseCode::NXDomain);
@@ -140,7 +140,7 @@ fn drops_non_queries_and_rejects_malformed_queries() {
     let Decision::Reply(reply) =
         handle_query(&incomplete, Transport::Udp, &zones(0), 0, &mut rng())
     else {
-        panic!("not refused")
+        panic!("expected an error reply")
     };
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!((reply.metadata.id, reply.metadata.response_code), (77, ResponseCode::FormErr));
@@ -182,7 +182,7 @@ fn fast_path_matches_slow_path() {
             }
         }
     }
-    // These are the queries for A and AAAA records, with and without recursion, of names whose addresses fit the reply.
+    // The fast path handles A and AAAA queries, with or without RD, if the addresses fit in the response.
     assert_eq!(fast, 7 * 2 * 2 + 2);
 }
 

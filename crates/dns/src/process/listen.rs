@@ -1,4 +1,4 @@
-//! The control socket, by which the agent sends its requests.
+//! Control socket listener.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::Process;
 use crate::protocol::Request;
 
-/// Pause after a failure, for example for lack of file descriptors, so that it is not repeated at once.
+/// Delay before retrying after an error, such as file descriptor exhaustion.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Accepts connections until the process ends.
+/// Accepts control connections for the lifetime of the process.
 pub(super) fn listen(listener: &UnixListener, process: &Arc<Process>) {
     loop {
         let result = listener.accept().and_then(|(stream, _)| {
@@ -22,7 +22,7 @@ pub(super) fn listen(listener: &UnixListener, process: &Arc<Process>) {
             thread::Builder::new().name("control".to_owned()).spawn(serve)
         });
         if let Err(error) = result {
-            tracing::warn!(%error, "could not accept a connection of the daemon");
+            tracing::warn!(%error, "failed to accept control connection");
             thread::sleep(RETRY_DELAY);
         }
     }
@@ -38,11 +38,11 @@ fn serve_connection(mut stream: UnixStream, process: &Arc<Process>, copy: UnixSt
             swarm_supervisor::write(&mut stream, &response, &fds)?;
         }
     };
-    // The daemon closes the connection when it ends, which is no error.
+    // The daemon closes the connection on exit; this is not an error.
     if let Err(error) = serve()
         && !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe)
     {
-        tracing::warn!(%error, "could not answer a request of the daemon");
+        tracing::warn!(%error, "failed to handle control request");
     }
     process.remove_connection(id);
 }

@@ -1,4 +1,4 @@
-//! Two processes, each on a thread of the test, that get requests as from the agent.
+//! Control protocol tests. Each server instance runs on a separate thread.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
@@ -51,7 +51,7 @@ impl TestServer {
     }
 
     fn stop(mut self, now: bool) {
-        // The process may end before its answer is sent.
+        // The server may exit before sending the response.
         let _ = self.client.call(&Request::Stop { now }, &[]);
         self.thread.join().unwrap().unwrap();
         assert!(!self.path.exists());
@@ -107,9 +107,9 @@ fn rejects_invalid_requests() {
     let mut instance = TestServer::start(dir.path(), "1.sock");
     let serve = Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(Scope::default()) };
     let err = instance.client.call(&serve, &[]).unwrap_err().to_string();
-    assert_eq!(err, "want two files with the work");
+    assert_eq!(err, "expected two file descriptors");
     let err = instance.client.call(&Request::Sockets { task: "t1".into() }, &[]).unwrap_err();
-    assert_eq!(err.to_string(), "no task t1");
+    assert_eq!(err.to_string(), "task t1 not found");
     instance.stop(false);
 }
 
@@ -131,7 +131,7 @@ fn zone_update_requires_matching_base_version() {
         };
         instance.client.call(&request, &[]).map(drop).map_err(|error| error.to_string())
     };
-    assert_eq!(change(6), Err("other names of n1".to_owned()));
+    assert_eq!(change(6), Err("zone version mismatch for network n1".to_owned()));
     assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [ADDRESS].into());
     assert_eq!(change(7), Ok(()));
     assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [new].into());

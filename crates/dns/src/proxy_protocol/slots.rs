@@ -1,5 +1,5 @@
-//! The slots of one port for connections. Clients that connect and send nothing cannot keep others out: when all slots are
-//! taken, the connection that has been idle the longest is ended, beginning with those of the address that has the most.
+//! Per-port connection limit. Idle clients cannot lock out new ones: when all slots are in use, the longest-idle
+//! connection is evicted, starting with the source address that has the most connections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Most connections of one port at a time. This process also resolves names for all containers, and must not run out of file
-/// descriptors.
+/// Maximum number of concurrent connections per port. The same process serves DNS for all containers and must not run
+/// out of file descriptors.
 pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 64 } else { 4096 };
-/// Connections that one address keeps while it uses them. If it has more, they are ended for other addresses even if they are not
-/// idle.
+/// Fair share of connections per source address. Above this limit, even active connections can be evicted in favor of
+/// other addresses.
 const FAIR_SHARE: usize = MAX_CONNECTIONS / 4;
-/// A connection is idle when nothing was sent on it for this long.
+/// Period of inactivity after which a connection is considered idle.
 const IDLE_THRESHOLD: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(10) };
 
-/// The slots of one port. Clones share them.
+/// Connection slots for a single port. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Slots {
     created_at: Instant,
@@ -38,17 +38,17 @@ struct Connection {
     abort: CancellationToken,
 }
 
-/// The slot of one connection. It is freed when dropped.
+/// A connection slot, released on drop.
 pub(super) struct Slot {
     slots: Slots,
     id: u64,
-    /// When something was sent last, in milliseconds since the slots were made.
+    /// Time of the last activity, in milliseconds since the [`Slots`] was created.
     last_active: Arc<AtomicU64>,
-    /// Cancelled when another connection gets the slot.
+    /// Canceled when the connection is evicted.
     pub abort: CancellationToken,
 }
 
-/// A connection that may be ended.
+/// A candidate for eviction.
 #[derive(Clone, Copy)]
 struct Candidate {
     id: u64,
@@ -61,7 +61,7 @@ impl Slots {
         Self { created_at: Instant::now(), table: Arc::default() }
     }
 
-    /// Takes a slot for a connection from this address. None if all are taken by connections that are in use.
+    /// Acquires a slot for a connection from `from`. Returns `None` if all slots are in use and none can be evicted.
     pub fn acquire(&self, from: Ipv4Addr) -> Option<Slot> {
         let (now, mut table) = (self.now(), self.table.lock());
         if table.connections.len() >= MAX_CONNECTIONS {
@@ -88,7 +88,7 @@ impl Slots {
 }
 
 impl Slot {
-    /// Notes that something was sent on the connection.
+    /// Records activity on the connection.
     pub fn touch(&self) {
         self.last_active.store(self.slots.now(), Relaxed);
     }
@@ -100,7 +100,7 @@ impl Drop for Slot {
     }
 }
 
-/// The number of the connection that is ended for a new one from `from`.
+/// Selects the connection to evict for a new connection from `from`, and returns its ID.
 fn select_victim(candidates: &[Candidate], from: Ipv4Addr) -> Option<u64> {
     let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
     candidates.iter().for_each(|candidate| *counts.entry(candidate.from).or_default() += 1);

@@ -1,4 +1,4 @@
-//! Receives and sends several datagrams in one call. Calls take a large part of the time for a short answer.
+//! Batched UDP I/O using `recvmmsg` and `sendmmsg`. System call overhead is a large part of the cost of a small response.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -9,19 +9,19 @@ use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmm
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Most queries that are received before the first of them is answered. That delays an answer by less than a tenth of a
-/// millisecond, and a client with several queries is woken only once.
+/// Maximum number of queries received per batch. Batching adds less than 0.1 ms of latency, and a client with several
+/// pending queries is woken only once.
 pub(super) const BATCH_SIZE: usize = 32;
 
-/// Size of the largest query by UDP. Larger ones are truncated, and then refused as malformed.
+/// Maximum UDP query size in bytes. Larger queries are truncated and then rejected as malformed.
 const MAX_QUERY_SIZE: usize = 4096;
 
 thread_local! {
-    /// Buffers for queries. Each thread has its own, not each container, as there may be very many of these.
+    /// Receive buffers. Allocated per thread rather than per container, because the number of containers can be large.
     static BUFFERS: RefCell<Vec<u8>> = RefCell::new(vec![0; BATCH_SIZE * MAX_QUERY_SIZE]);
 }
 
-/// Waits for queries, and passes each one to `take` with the address of its client.
+/// Waits for queries and calls `on_query` with each query and its client address.
 pub(super) async fn receive(
     socket: &UdpSocket,
     mut on_query: impl FnMut(&[u8], SocketAddr),
@@ -54,7 +54,7 @@ fn to_socket_addr(storage: SockaddrStorage) -> Option<SocketAddr> {
     v4.or_else(|| storage.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
 }
 
-/// Sends several replies in one call. Returns how many were sent.
+/// Sends multiple responses in a single system call. Returns the number sent.
 pub(super) fn send_batch(socket: &UdpSocket, replies: &[(Vec<u8>, SocketAddr)]) -> usize {
     if replies.len() < 2 {
         return 0;
@@ -67,6 +67,6 @@ pub(super) fn send_batch(socket: &UdpSocket, replies: &[(Vec<u8>, SocketAddr)]) 
         let flags = MsgFlags::MSG_DONTWAIT;
         Ok(sendmmsg(socket.as_raw_fd(), &mut headers, &slices, &clients, [], flags)?.count())
     });
-    // The first reply that was not sent is sent alone, which returns its error.
+    // The caller retries unsent responses individually, which reports the error.
     sent.unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! The resolver on loopback, with upstream servers of the tests.
+//! Resolver tests on the loopback interface with mock upstream servers.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -18,7 +18,7 @@ struct TestResolver {
     task: tokio::task::JoinHandle<Result<(), ServeError>>,
 }
 
-/// A UDP and a TCP socket with the same port.
+/// Binds a UDP socket and a TCP listener to the same port.
 fn sockets() -> (std::net::UdpSocket, std::net::TcpListener) {
     loop {
         let udp = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -96,7 +96,7 @@ fn upstream_reply(query: &[u8], code: ResponseCode) -> Vec<u8> {
     reply.to_vec().unwrap()
 }
 
-/// An upstream server that replies to every query with the same code.
+/// Starts a mock upstream server that responds to every query with `code`.
 fn upstream(code: ResponseCode) -> SocketAddr {
     let (udp, tcp) = sockets();
     let address = udp.local_addr().unwrap();
@@ -107,7 +107,7 @@ fn upstream(code: ResponseCode) -> SocketAddr {
         let mut buffer = [0; 2048];
         loop {
             let (size, client) = udp.recv_from(&mut buffer).await.unwrap();
-            // A forged reply with another id comes first and must be ignored.
+            // Send a spoofed response with the wrong ID first; the resolver must ignore it.
             let mut spoofed = upstream_reply(&buffer[..size], ResponseCode::NXDomain);
             spoofed[0] ^= 0xff;
             udp.send_to(&spoofed, client).await.unwrap();
@@ -156,7 +156,7 @@ async fn reflects_catalog_updates() {
 async fn batched_replies_reach_correct_clients() {
     let resolver = start(vec![], false);
     let clients = [0, 1].map(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-    // These are more than one batch. The resolver runs only while this test waits.
+    // Queue more than one batch. The resolver runs only when the test yields.
     let ids = 0..BATCH_SIZE as u16 + 9;
     for id in ids.clone() {
         let client = &clients[usize::from(id % 2)];
@@ -227,14 +227,14 @@ async fn falls_back_to_tcp_upstream() {
             let query = read_message(&mut stream).await.unwrap();
             let mut reply = upstream_reply(&query, ResponseCode::NoError);
             if query.windows(4).any(|part| part == b"long") {
-                // This is larger than any datagram that the client accepts.
+                // Exceed the client's maximum UDP payload size.
                 reply.resize(3000, 0);
             }
             write_message(&mut stream, &reply).await.unwrap();
         }
     });
     let resolver = start(vec![address], false);
-    // At first the server does not answer datagrams. Then its UDP port is closed.
+    // The server first ignores UDP queries, then closes its UDP port.
     let reply = query_udp(resolver.address, &query(4, "db.example.")).await;
     assert_eq!(reply.answers.len(), 1);
     drop(udp);
@@ -245,7 +245,7 @@ async fn falls_back_to_tcp_upstream() {
     resolver.stop().await;
 }
 
-/// Replies so late that a client has repeated its query.
+/// Responds after a delay long enough to trigger a retry.
 async fn respond_slowly(server: UdpSocket) {
     let mut buffer = [0; 2048];
     while let Ok((size, client)) = server.recv_from(&mut buffer).await {

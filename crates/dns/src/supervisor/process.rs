@@ -1,4 +1,4 @@
-//! One process of `swarmd-dns`: how it is found or started, and what it has. All calls block.
+//! Discovery, startup and control of a single `swarmd-dns` process. All functions are blocking.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,61 +18,61 @@ use crate::client::Client;
 use crate::protocol::{BinaryId, Request, Status, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
-/// Suffix of the sockets' names.
+/// File extension of control sockets.
 const SOCKET_EXTENSION: &str = "sock";
-/// Longest wait for a process to start or to end.
+/// Timeout for a process to start or exit.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two attempts to reach a process.
+/// Interval between connection attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The sockets for one piece of work: UDP and TCP for names, or the two ends of a relay.
+/// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the two sides of a relay.
 pub type Sockets = [OwnedFd; 2];
 
-/// The names of a network.
+/// A zone with its version and most recent update.
 pub(super) struct VersionedZone {
     pub zone: Zone,
-    /// Random number that tells this state of the zone from others.
+    /// Random identifier for the current contents of the zone.
     pub version: u64,
-    /// The last change, with the edition that it applies to. A process that has this edition needs no more than the change.
+    /// Most recent update and its base version. A server at that version only needs the update.
     pub change: Option<(u64, ZoneChange)>,
 }
 
 pub(super) struct Process {
     path: PathBuf,
     client: Client,
-    /// A second connection, on which a thread waits for the end of the process.
+    /// Second connection, used by a background thread to detect process exit.
     watch: Client,
-    /// Set when this daemon closes the second connection itself.
+    /// Set when the daemon closes `watch` intentionally.
     is_closing: Arc<AtomicBool>,
     pub binary_id: BinaryId,
     pub networks: BTreeMap<String, u64>,
     pub tasks: BTreeMap<String, WorkerSpec>,
 }
 
-/// Finds the processes whose sockets are in `dir`: usually one, and two while a new one takes over from an old one.
+/// Connects to all servers with a control socket in `dir`. There is normally one, or two during an upgrade.
 pub(super) fn find(dir: &Path, exited: &Arc<Notify>) -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
     for path in socket_paths(dir)? {
         match Process::connect(path.clone(), exited) {
             Ok(process) => processes.push(process),
             Err(error) if is_disconnected(&error) => remove(&path)?,
-            Err(error) => return Err(with_context("speak with swarmd-dns", error)),
+            Err(error) => return Err(with_context("failed to communicate with swarmd-dns", error)),
         }
     }
     Ok(processes)
 }
 
-/// Ends the processes whose sockets are in `dir`, and waits for their end.
+/// Stops all servers with a control socket in `dir` and waits for them to exit.
 pub(super) fn stop_all(dir: &Path) -> io::Result<()> {
     for path in socket_paths(dir)? {
         match Client::connect(&path) {
             Ok(mut client) => {
-                // The process may end before its answer arrives.
+                // The server may exit before responding.
                 let _ = client.call(&Request::Stop { now: true }, &[]);
                 wait_for_exit(&path)?;
             }
             Err(error) if is_disconnected(&error) => remove(&path)?,
-            Err(error) => return Err(with_context("end swarmd-dns", error)),
+            Err(error) => return Err(with_context("failed to stop swarmd-dns", error)),
         }
     }
     Ok(())
@@ -82,7 +82,7 @@ fn wait_for_exit(path: &Path) -> io::Result<()> {
     let start = Instant::now();
     while Client::connect(path).is_ok() {
         if start.elapsed() > TIMEOUT {
-            return Err(io::Error::other("swarmd-dns does not end"));
+            return Err(io::Error::other("timed out waiting for swarmd-dns to exit"));
         }
         thread::sleep(POLL_INTERVAL);
     }
@@ -100,7 +100,7 @@ fn socket_paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
     paths.filter(|path| path.as_ref().map_or(true, is_socket)).collect()
 }
 
-/// Whether the error means that there is no process behind the socket any more.
+/// Returns whether `error` indicates that the server is no longer running.
 fn is_disconnected(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
     matches!(
@@ -129,7 +129,7 @@ impl Process {
         let (mut monitor, exited) = (watch.try_clone()?, exited.clone());
         let is_closing = Arc::new(AtomicBool::new(false));
         let closing = is_closing.clone();
-        thread::Builder::new().name("names-watch".to_owned()).spawn(move || {
+        thread::Builder::new().name("dns-watch".to_owned()).spawn(move || {
             monitor.wait_closed();
             if !closing.load(Ordering::Relaxed) {
                 exited.notify_one();
@@ -142,11 +142,12 @@ impl Process {
         fs::create_dir_all(&config.dir)?;
         let path = config.dir.join(format!("{:08x}.{SOCKET_EXTENSION}", rand::random::<u32>()));
         let Some((binary, args)) = config.command.split_first() else {
-            return Err(io::Error::other("no program to answer for names"));
+            return Err(io::Error::other("no DNS server binary configured"));
         };
         let spawn_result = Command::new(binary).args(args).arg(&path).stdin(Stdio::null()).spawn();
-        let mut child = spawn_result
-            .map_err(|error| with_context(&format!("start {}", binary.display()), error))?;
+        let mut child = spawn_result.map_err(|error| {
+            with_context(&format!("failed to start {}", binary.display()), error)
+        })?;
         let start = Instant::now();
         let process = loop {
             match Self::connect(path.clone(), exited) {
@@ -154,22 +155,23 @@ impl Process {
                 Err(error) if start.elapsed() > TIMEOUT => {
                     child.kill()?;
                     child.wait()?;
-                    return Err(with_context("reach swarmd-dns", error));
+                    return Err(with_context("failed to connect to swarmd-dns", error));
                 }
                 Err(_) => {}
             }
             if let Some(status) = child.try_wait()? {
-                let message = format!("swarmd-dns ended at once ({status}), see the log");
+                let message =
+                    format!("swarmd-dns exited during startup ({status}); see the log for details");
                 return Err(io::Error::other(message));
             }
             thread::sleep(POLL_INTERVAL);
         };
-        // A thread waits for the end of the child, which would stay a zombie otherwise.
-        thread::Builder::new().name("names-end".to_owned()).spawn(move || child.wait())?;
+        // Reap the child in the background to avoid leaving a zombie process.
+        thread::Builder::new().name("dns-reaper".to_owned()).spawn(move || child.wait())?;
         Ok(process)
     }
 
-    /// Questions that it was asked since it began.
+    /// Returns the number of queries received since the server started.
     pub fn query_count(&mut self) -> io::Result<u64> {
         let status = self.client.call(&Request::Status, &[])?.0.status;
         Ok(status.map_or(0, |status| status.query_count))
@@ -183,7 +185,7 @@ impl Process {
         &self.path
     }
 
-    /// Sends the names of a network, or only the last change if the process has all others.
+    /// Sends a zone to the server, as an incremental update if the server has the base version.
     pub fn set_zone(&mut self, network: &str, new: &VersionedZone) -> io::Result<()> {
         let (current, version) = (self.networks.get(network), new.version);
         let change = new.change.as_ref().filter(|(base_version, _)| current == Some(base_version));
@@ -213,22 +215,23 @@ impl Process {
         Ok(())
     }
 
-    /// Copies of the sockets with which it serves a task.
+    /// Returns duplicates of the sockets used to serve a task.
     pub fn sockets(&mut self, task: &str) -> io::Result<Sockets> {
         let (_, fds) = self.client.call(&Request::Sockets { task: task.to_owned() }, &[])?;
-        fds.try_into().map_err(|_| io::Error::other("swarmd-dns gave no sockets"))
+        fds.try_into()
+            .map_err(|_| io::Error::other("swarmd-dns did not return the expected sockets"))
     }
 
-    /// Stops serving a task. With `now`, queries that wait are dropped; without, another process goes on with them.
+    /// Stops serving a task. If `now` is set, pending queries are dropped; otherwise another process continues serving them.
     pub fn stop_worker(&mut self, task: &str, now: bool) -> io::Result<()> {
         self.client.call(&Request::StopWorker { task: task.to_owned(), now }, &[])?;
         self.tasks.remove(task);
         Ok(())
     }
 
-    /// Has the process end when it has answered its last queries.
+    /// Requests a graceful shutdown after in-flight queries complete.
     pub fn retire(mut self) {
-        // The process may end before its answer arrives.
+        // The server may exit before responding.
         let _ = self.client.call(&Request::Stop { now: false }, &[]);
     }
 }

@@ -1,8 +1,8 @@
-//! The zones and tasks that `swarmd-dns` must have, and how it gets them. All calls block.
+//! Reconciles the desired zones and tasks with the running `swarmd-dns` processes. All functions are blocking.
 //!
-//! No query of a container is lost. The daemon holds the sockets too, so that queries wait in them when the process dies, until
-//! the next one answers. After an upgrade, the process of the old program goes on until all names that a task needs are known
-//! again; then the new one takes over the task with the same sockets.
+//! Container queries are never dropped. The daemon keeps a duplicate of each socket, so if the server dies, queries are
+//! buffered until its replacement reads them. After an upgrade, the old server keeps serving a task until all of the
+//! task's zones are loaded; the new server then takes over the same sockets.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,42 +16,42 @@ use super::process::{Process, Sockets, VersionedZone, find};
 use crate::protocol::{BinaryId, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
-/// Stands between a task's id and the port in the name of a relay.
+/// Separator between the task ID and the port in a relay name.
 pub(super) const SEPARATOR: char = '/';
 
-/// What a check has found.
+/// Result of a health check.
 #[derive(Debug, Default)]
 pub struct HealthCheck {
-    /// Whether the process had ended and was started again.
+    /// Whether the server had exited and was restarted.
     pub restarted: bool,
-    /// Tasks whose sockets were lost, with the work that needs them.
+    /// Tasks that need new sockets, with the affected worker.
     pub without_sockets: Vec<(String, WorkerSpec)>,
 }
 
 pub(super) struct ResolverState {
     config: DnsProcessConfig,
     process_exited: Arc<Notify>,
-    /// The program of this daemon's version. Its process takes over from others.
+    /// Identity of the current server binary. Its process replaces servers running other binaries.
     binary_id: BinaryId,
     processes: Vec<Process>,
-    /// By id of the network.
+    /// Zones by network ID.
     zones: HashMap<String, VersionedZone>,
     tasks: HashMap<String, Task>,
-    /// Whether there was a process of our program before.
+    /// Whether the current binary has been running at some point.
     has_run: bool,
     restarted: bool,
 }
 
 struct Task {
     spec: WorkerSpec,
-    /// `None` until they are opened, and when they were lost.
+    /// `None` if the sockets have not been opened yet or were lost.
     sockets: Option<Sockets>,
-    /// Whether somebody has closed the sockets.
+    /// Whether the sockets were closed unexpectedly.
     is_lost: bool,
 }
 
 impl ResolverState {
-    /// Takes over the tasks of processes that run already.
+    /// Restores the tasks from any servers that are already running.
     pub fn open(config: DnsProcessConfig, process_exited: Arc<Notify>) -> io::Result<Self> {
         let binary_id =
             config.command.first().map(|binary_id| BinaryId::from_path(Path::new(binary_id)));
@@ -83,10 +83,11 @@ impl ResolverState {
         self.reconcile()
     }
 
-    /// Changes a zone that was set before.
+    /// Updates an existing zone.
     pub fn change_zone(&mut self, network: &str, change: ZoneChange) -> io::Result<()> {
         let entry = self.zones.get_mut(network);
-        let entry = entry.ok_or_else(|| io::Error::other("its names were never set"))?;
+        let entry = entry
+            .ok_or_else(|| io::Error::other("cannot update a zone that has not been created"))?;
         entry.zone.apply(change.clone());
         let base_version = std::mem::replace(&mut entry.version, rand::random());
         entry.change = Some((base_version, change));
@@ -104,7 +105,7 @@ impl ResolverState {
         })
     }
 
-    /// Networks that have names, also those that an earlier daemon has set.
+    /// Returns the networks that have a zone, including zones created by a previous daemon.
     pub fn networks(&self) -> Vec<String> {
         let inherited = self.processes.iter().flat_map(|process| process.networks.keys());
         self.zones.keys().chain(inherited).cloned().collect()
@@ -124,7 +125,7 @@ impl ResolverState {
     }
 
     pub fn set_sockets(&mut self, id: &str, sockets: Sockets) -> io::Result<()> {
-        // The task may be gone meanwhile.
+        // The task may have been removed concurrently.
         let Some(task) = self.tasks.get_mut(id) else { return Ok(()) };
         (task.sockets, task.is_lost) = (Some(sockets), false);
         self.reconcile()
@@ -137,12 +138,12 @@ impl ResolverState {
         if self.tasks.len() == old_len { Ok(()) } else { self.reconcile() }
     }
 
-    /// Questions that the present processes were asked.
+    /// Returns the total query count of all running servers.
     pub fn query_count(&mut self) -> io::Result<u64> {
         self.processes.iter_mut().map(Process::query_count).sum()
     }
 
-    /// Checks that the processes answer and have everything.
+    /// Verifies that all servers are responsive and up to date.
     pub fn check(&mut self) -> io::Result<HealthCheck> {
         if !self.processes.iter_mut().all(Process::is_responsive) {
             self.rediscover()?;
@@ -157,8 +158,8 @@ impl ResolverState {
         Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), without_sockets })
     }
 
-    /// Looks for processes anew and asks them what they have. If one of them has dropped a task by itself, the task's sockets
-    /// were closed.
+    /// Rediscovers the running servers and reloads their state. If a server has dropped a task, the task's sockets are
+    /// marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
         let previous = std::mem::take(&mut self.processes);
         self.processes = find(&self.config.dir, &self.process_exited)?;
@@ -176,10 +177,10 @@ impl ResolverState {
         Ok(())
     }
 
-    /// Sends the processes what they lack.
+    /// Sends any missing state to the servers.
     fn reconcile(&mut self) -> io::Result<()> {
         match self.push_state() {
-            // A process may have died since: the one that is there now gets everything.
+            // A server may have died. Rediscover and send the full state to its replacement.
             Err(_) => self.rediscover().and_then(|()| self.push_state()),
             result => result,
         }
@@ -202,7 +203,7 @@ impl ResolverState {
         Ok(())
     }
 
-    /// Index of the process that runs our program. Starts it if there is none.
+    /// Returns the index of the server running the current binary, starting it if necessary.
     fn ensure_current(&mut self) -> io::Result<usize> {
         let index = self.processes.iter().position(|process| process.binary_id == self.binary_id);
         if let Some(index) = index {
@@ -210,7 +211,7 @@ impl ResolverState {
             return Ok(index);
         }
         let process = Process::start(&self.config, &self.process_exited)?;
-        // The program's file may have been replaced since this daemon was started.
+        // The binary may have been replaced since the daemon started.
         self.binary_id = process.binary_id;
         self.restarted |= std::mem::replace(&mut self.has_run, true);
         self.processes.push(process);

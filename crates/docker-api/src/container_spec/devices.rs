@@ -1,24 +1,24 @@
-//! `DeviceRequests`: devices that a vendor describes on the node, by name, or any GPUs.
+//! Parses `DeviceRequests`, which select CDI devices by name or request GPUs.
 
 use swarm_engine::cdi;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-/// GPUs of the vendors that `--gpus` may mean.
+/// CDI device kinds that `--gpus` can resolve to.
 const GPU_KINDS: &[&str] = &["nvidia.com/gpu", "amd.com/gpu"];
-/// What may be asked of a GPU: its vendor's tools bring all of it.
+/// Accepted GPU capabilities. The vendor's tooling provides all of them.
 const GPU_CAPABILITIES: &[&str] =
     &["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
-/// Most GPUs that may be asked for by their number: each gets a name, and no machine has as many.
+/// Maximum GPU count in a request. Bounds the number of generated names and exceeds any real machine.
 const MAX_GPU_COUNT: i32 = 1024;
 
-/// One of them.
+/// A parsed device request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DeviceRequest {
-    /// By their whole names.
+    /// Fully qualified CDI device names.
     Named(Vec<String>),
-    /// GPUs by their names alone. The text is for people if there is none.
+    /// Unqualified GPU names, and the error message to return if no GPU vendor is available.
     Gpus(Vec<String>, String),
 }
 
@@ -33,7 +33,7 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     }
     if count > MAX_GPU_COUNT {
         return Err(Error::invalid(format!(
-            "invalid Count {count}: at most {MAX_GPU_COUNT} devices"
+            "invalid Count {count}: expected at most {MAX_GPU_COUNT} devices"
         )));
     }
     if driver == "cdi" {
@@ -57,14 +57,14 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     }
     let names = match count {
         0 if !names.is_empty() => names,
-        // Docker's command has -1 for all of them.
+        // The Docker CLI sends -1 to request all GPUs.
         ..=0 => vec!["all".to_owned()],
         count => (0..count).map(|number| number.to_string()).collect(),
     };
     Ok(DeviceRequest::Gpus(names, error_message))
 }
 
-/// The whole names of the devices that are asked for. Blocks on the disk.
+/// Resolves requests to fully qualified CDI device names. Performs blocking disk I/O.
 pub fn resolve_names(requests: Vec<DeviceRequest>) -> Result<Vec<String>> {
     let mut resolved = Vec::new();
     for request in requests {
@@ -112,7 +112,7 @@ mod tests {
         for (request, expected) in [
             (
                 json!({"Count": i32::MAX, "Capabilities": [["gpu"]]}),
-                "invalid Count 2147483647: at most 1024 devices",
+                "invalid Count 2147483647: expected at most 1024 devices",
             ),
             (json!({"Driver": "cdi", "DeviceIDs": ["x"]}), "invalid CDI device name \"x\""),
             (

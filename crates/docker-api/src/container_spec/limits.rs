@@ -1,4 +1,4 @@
-//! What a container may use: processors, memory, processes, and limits of the kernel for each process.
+//! Parses container resource limits: CPU, memory, PIDs and ulimits.
 
 use swarm_engine::{ContainerSpec, Resources, Ulimit};
 
@@ -11,7 +11,7 @@ pub(super) fn parse(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
         let value = |number: Option<i64>| number.and_then(|n| u64::try_from(n).ok());
         Ok::<_, Error>(Ulimit {
             name: limit.string("Name")?,
-            // Less than nothing is no limit.
+            // Negative values mean unlimited.
             soft: value(limit.number("Soft")?).unwrap_or(u64::MAX),
             hard: value(limit.number("Hard")?).unwrap_or(u64::MAX),
         })
@@ -28,14 +28,14 @@ pub(super) fn parse(host: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
     Ok(())
 }
 
-/// Reads the limits that are given; the others stay as `before`. Docker's 0 stands for one that is not given.
+/// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means unspecified.
 pub fn parse_resources(host: &mut Fields, current: Resources) -> Result<Resources> {
     let mut number = |key: &str| Ok::<_, Error>(host.number::<i64>(key)?.filter(|n| *n != 0));
     let positive = |value: Option<i64>| value.and_then(|n| u64::try_from(n).ok());
     let swappiness = number("MemorySwappiness")?.filter(|n| *n != -1);
     if swappiness.is_some_and(|n| !(0..=100).contains(&n)) {
         let message =
-            "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host's";
+            "Invalid value: memory swappiness must be from 0 to 100, or -1 for the host default";
         return Err(Error::invalid(message));
     }
     let weight = number("BlkioWeight")?;

@@ -1,4 +1,4 @@
-//! What a container sees beside its image: volumes, folders of the host, memory.
+//! Parses container mounts: volumes, bind mounts and tmpfs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::service_spec::mount;
 
-/// Reads everything that is mounted. Returns the containers whose volumes are to be mounted too.
+/// Parses all mounts into `spec`. Returns the `VolumesFrom` containers, each with a read-only flag.
 pub(super) fn parse(
     body: &mut Fields,
     host: &mut Fields,
@@ -26,7 +26,7 @@ pub(super) fn parse(
     for (target, options) in host.map("Tmpfs")? {
         spec.mounts.push(Mount { target: target.into(), kind: parse_tmpfs(&options)? });
     }
-    // A body may name hundreds of thousands.
+    // Use a set, because a request may contain hundreds of thousands of volumes.
     let mut targets: BTreeSet<PathBuf> =
         spec.mounts.iter().map(|mount| mount.target.clone()).collect();
     for (target, _) in body.named_objects("Volumes")? {
@@ -48,7 +48,7 @@ pub(super) fn parse(
     host.strings("VolumesFrom")?.iter().map(|from| parse_volumes_from(from)).collect()
 }
 
-/// The folders that `Binds` names and that are not there. `Mounts` must name what exists.
+/// Returns the `Binds` source directories that do not exist. Sources in `Mounts` are required to exist.
 pub(super) fn missing_sources(host: &Fields) -> Vec<PathBuf> {
     let binds = host.peek("Binds").and_then(Value::as_array).into_iter().flatten();
     let sources = binds.filter_map(|bind| bind.as_str()?.split_once(':').map(|(source, _)| source));
@@ -61,7 +61,7 @@ fn find_duplicate_target(mounts: &[Mount]) -> Option<&Path> {
     mounts.iter().map(|mount| mount.target.as_path()).find(|target| !seen.insert(*target))
 }
 
-/// `CONTAINER[:ro|rw]`
+/// Parses `CONTAINER[:ro|rw]`.
 fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
     match text.split_once(':') {
         None => Ok((text.to_owned(), false)),
@@ -76,7 +76,8 @@ fn volume(name: &str, read_only: bool, nocopy: bool) -> MountKind {
     MountKind::Volume { name: name.to_owned(), read_only, nocopy, labels: none(), options: none() }
 }
 
-/// `[SOURCE:]TARGET[:OPTIONS]`. A source with a slash at its beginning is a path, any other one a volume.
+/// Parses `[SOURCE:]TARGET[:OVERLAY_OPTIONS]`. A source that starts with a slash is a host path; any other source is a
+/// volume name.
 fn parse_bind(text: &str) -> Result<Mount> {
     let invalid =
         |detail: &str| Error::invalid(format!("invalid volume specification: '{text}'{detail}"));
@@ -97,7 +98,7 @@ fn parse_bind(text: &str) -> Result<Mount> {
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => read_only = true,
-            // Labels for SELinux, which these nodes do not have.
+            // Ignore SELinux labels, which are not supported on these nodes, and options with no effect.
             "rw" | "z" | "Z" | "consistent" | "cached" | "delegated" => {}
             "nocopy" => nocopy = true,
             name => propagation = Some(parse_propagation(name).ok_or_else(|| invalid(""))?),
@@ -157,7 +158,7 @@ fn parse_mount(fields: Fields) -> Result<Mount> {
     Ok(Mount { target: mount.target.into(), kind })
 }
 
-/// Options as mount(8) has them.
+/// Parses tmpfs options in mount(8) syntax.
 fn parse_tmpfs(text: &str) -> Result<MountKind> {
     let (mut size, mut mode, mut options) = (None, None, Vec::new());
     for option in text.split(',').filter(|option| !option.is_empty()) {
@@ -170,7 +171,7 @@ fn parse_tmpfs(text: &str) -> Result<MountKind> {
             Some(("mode", value)) => {
                 mode = Some(u32::from_str_radix(value, 8).map_err(|_| invalid())?);
             }
-            // What all such mounts have.
+            // These options are already the defaults.
             None if ["rw", "noexec", "nosuid", "nodev"].contains(&option) => {}
             _ => options.push(option.to_owned()),
         }

@@ -1,4 +1,4 @@
-//! Where a container's packets go, by which names others know it, and which ports of the host lead to it.
+//! Parses container network settings: network mode, endpoints, DNS and published ports.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,10 +9,10 @@ use swarm_standalone::host_config::{Endpoint, NetworkMode, PortRange, Protocol, 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-/// Names for the network of containers that ask for none.
+/// Network modes that select the default bridge network.
 const DEFAULT_MODES: &[&str] = &["", "default", "bridge"];
 
-/// Returns the networks that the container is to be in, by name or id.
+/// Parses the network settings. Returns the networks to connect to, by name or ID.
 pub(super) fn parse(
     body: &mut Fields,
     host: &mut Fields,
@@ -30,7 +30,7 @@ pub(super) fn parse(
         },
     };
     if settings.network == NetworkMode::Host && spec.hostname.is_none() {
-        // Programs there look their own name up where the host does.
+        // Use the host's hostname, because name resolution is shared with the host.
         spec.hostname = std::fs::read_to_string("/proc/sys/kernel/hostname")
             .ok()
             .map(|name| name.trim_end().to_owned());
@@ -62,11 +62,11 @@ pub(super) fn parse(
             let entry = endpoints.remove(index);
             endpoints.insert(0, (first, entry.1));
         }
-        // Older clients name the network twice, or only here.
+        // Older clients specify the network in both places, or only in `EndpointsConfig`.
         None if is_default && !endpoints.is_empty() => {}
         None => endpoints.insert(0, (first, Endpoint::default())),
     }
-    // Clients have this one in `Config` too.
+    // Clients may also set the MAC address in `Config`.
     if let (Some(mac), Some((_, first))) =
         (parse_mac(&body.string("MacAddress")?)?, endpoints.first_mut())
     {
@@ -75,7 +75,7 @@ pub(super) fn parse(
     Ok(endpoints)
 }
 
-/// A hardware address that a link may have.
+/// Parses a unicast MAC address. Returns `None` if `text` is empty.
 fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     if text.is_empty() {
         return Ok(None);
@@ -87,7 +87,7 @@ fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     bytes.filter(is_unicast).map(Some).ok_or_else(invalid)
 }
 
-/// `NAME[:ALIAS]`
+/// Parses links of the form `NAME[:ALIAS]`.
 fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
     let link = |text: String| match text.split_once(':') {
         Some((name, alias)) => (name.to_owned(), alias.to_owned()),
@@ -96,12 +96,12 @@ fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
     specs.into_iter().map(link).collect()
 }
 
-/// An `EndpointConfig`
+/// Parses an `EndpointConfig` object.
 pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     let mut ipam = config.object("IPAMConfig")?;
     config.reject_if_set("GwPriority")?;
     let options = config.map("DriverOpts")?;
-    // Others are notes of whoever sets them.
+    // Options outside this namespace are treated as opaque user metadata.
     if let Some(key) = options.keys().find(|key| key.starts_with("com.docker.network.")) {
         return Err(Error::unsupported(&format!("endpoint option {key}")));
     }
@@ -121,7 +121,7 @@ pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     })
 }
 
-/// An address of this kind, if one is given.
+/// Parses an optional IP address. `kind` is used in the error message.
 fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
     if text.is_empty() {
         return Ok(None);
@@ -137,7 +137,7 @@ fn parse_ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) ->
     }
     for (name, bindings) in host.named_objects("PortBindings")? {
         let (target, protocol) = parse_port(&name)?;
-        // One without a port of the host gets any.
+        // A port without bindings is published on a dynamically assigned host port.
         let default_binding = bindings.is_empty().then(Fields::default);
         for mut binding in bindings.into_iter().chain(default_binding) {
             let (ip, range) = (binding.string("HostIp")?, binding.string("HostPort")?);
@@ -154,7 +154,7 @@ fn parse_ports(body: &mut Fields, host: &mut Fields, settings: &mut Settings) ->
     Ok(())
 }
 
-/// `8080`, `8080-8090` or nothing for any.
+/// Parses a host port (`8080`) or range (`8080-8090`). An empty string selects any available port.
 fn parse_host_ports(text: &str) -> Result<(u16, u16)> {
     let invalid = || Error::invalid(format!("invalid port specification: \"{text}\""));
     if text.is_empty() {

@@ -1,4 +1,4 @@
-//! What a container may do on the host, and what it shares with others.
+//! Parses container security settings: privileges, devices and shared namespaces.
 
 use serde_json::Value;
 use swarm_engine::{ContainerSpec, Device, DeviceFile, DeviceRule, Seccomp, Sharing, TerminalSize};
@@ -33,16 +33,16 @@ pub(super) fn parse(
     if !matches!(host.string("Isolation")?.as_str(), "" | "default") {
         return Err(Error::invalid("invalid isolation: only default is supported on Linux"));
     }
-    // Docker's client asks for no masked paths at all with `systempaths=unconfined`.
+    // The Docker CLI sends an empty `MaskedPaths` list for `systempaths=unconfined`.
     let (masked, read_only) = (host.has("MaskedPaths"), host.strings("ReadonlyPaths")?);
     if !host.strings("MaskedPaths")?.is_empty() || !read_only.is_empty() {
-        return Err(Error::unsupported("a list of MaskedPaths or ReadonlyPaths"));
+        return Err(Error::unsupported("setting MaskedPaths or ReadonlyPaths"));
     }
     spec.system_paths |= masked;
     Ok(())
 }
 
-/// There is one, which goes by the names that people give Docker's.
+/// Validates the runtime name. There is only one runtime, which also accepts Docker's usual runtime names.
 pub(super) fn validate_runtime(name: &str) -> Result<()> {
     let supported = ["", "runc", "io.containerd.runc.v2", "swarmd-shim"];
     if supported.contains(&name) {
@@ -51,7 +51,7 @@ pub(super) fn validate_runtime(name: &str) -> Result<()> {
     Err(Error::invalid(format!("unknown or invalid runtime name: {name}")))
 }
 
-/// Height and width.
+/// Parses a `[height, width]` console size.
 pub fn parse_console_size(value: &Value) -> TerminalSize {
     let dimension = |index: usize| {
         let dimension = value.get(index).and_then(Value::as_u64).unwrap_or(0);
@@ -75,7 +75,7 @@ fn parse_namespaces(
         }
     }
     match host.string("IpcMode")?.as_str() {
-        // One that others could share is like any other as long as nobody can.
+        // IPC sharing is not supported, so `shareable` is equivalent to `private`.
         "" | "private" | "shareable" => {}
         "host" => spec.ipc = Sharing::Host,
         mode if mode == "none" || mode.starts_with("container:") => {
@@ -111,7 +111,7 @@ fn device(mut device: Fields) -> Result<Device> {
     })
 }
 
-/// `c 7:* rwm`
+/// Parses a device cgroup rule such as `c 7:* rwm`.
 fn parse_device_rule(text: &str) -> Result<DeviceRule> {
     let rule = || {
         let mut parts = text.split_whitespace();
@@ -130,7 +130,7 @@ fn parse_device_rule(text: &str) -> Result<DeviceRule> {
 }
 
 fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {
-    // Docker takes a colon too, as it did at first.
+    // Docker also accepts a colon as a legacy separator.
     let (key, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
     match (key, value) {
         ("no-new-privileges", "" | "true") => spec.no_new_privileges = true,

@@ -1,4 +1,4 @@
-//! Networks and volumes that containers use: they are told of when a container starts, and again when it has ended.
+//! Network connect and volume mount events, emitted when a container starts and when it exits.
 
 use std::collections::HashMap;
 
@@ -9,22 +9,22 @@ use swarm_standalone::host_config::Settings;
 
 use super::{Event, Events};
 
-/// What one container uses.
+/// Networks and volumes used by a container.
 #[derive(Default)]
 struct Attachments {
     is_build: bool,
-    /// Ids and names.
+    /// Network IDs and names.
     networks: Vec<(String, String)>,
-    /// Names, paths in the container, and whether it may write there.
+    /// Volume names, mount targets and whether each mount is writable.
     volumes: Vec<(String, String, bool)>,
 }
 
-/// What the running containers use, by their ids.
+/// Attachments of running containers, by container ID.
 #[derive(Default)]
 pub struct AttachmentTracker(HashMap<String, Attachments>);
 
 impl AttachmentTracker {
-    /// The container is about to be told as started.
+    /// Emits connect and mount events. Called before the container's `start` event.
     pub fn on_start(
         &mut self,
         engine: &Engine,
@@ -44,10 +44,10 @@ impl AttachmentTracker {
         self.0.insert(id.to_owned(), attachments);
     }
 
-    /// The container was told as ended. It may be removed already.
+    /// Emits disconnect and unmount events. Called after the `die` event, when the container may already be removed.
     pub fn on_exit(&mut self, engine: &Engine, containers: &Containers, id: &str, events: &Events) {
         let recorded = self.0.remove(id).unwrap_or_default();
-        // It may have left networks since.
+        // Prefer the current state, because the container may have disconnected from networks.
         let current =
             engine.inspect(id).map(|container| Attachments::from_container(&container, containers));
         let attachments = current.unwrap_or(recorded);
@@ -82,7 +82,7 @@ impl Attachments {
     }
 }
 
-/// A container joins or leaves a network of this node.
+/// Creates an event for a container connecting to or disconnecting from a local network.
 pub fn network_event(action: &str, network: &str, name: &str, container: &str) -> Event {
     let event = Event::local("network", action, network).with("container", container);
     event.with("name", name).with("type", "bridge")

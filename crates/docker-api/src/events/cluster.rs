@@ -1,4 +1,4 @@
-//! Events of the cluster's objects, from the managers' change stream. A node that manages nothing has none, as in Docker.
+//! Cluster object events, derived from the managers' watch stream. As in Docker, only managers emit them.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,19 +14,19 @@ use tonic::{Code, Request};
 
 use super::{Event, Events, Scope};
 
-/// A node that is no manager is asked again: it may have become one.
+/// Delay before retrying the watch. A worker keeps retrying because it may be promoted.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The version of a cluster's first change: all that is still remembered after it is told.
+/// Initial store version. Watching from this version replays all retained changes.
 const INITIAL_VERSION: u64 = 1;
 
-/// Passes on what changes in the cluster whenever this node manages it.
+/// Emits events for cluster changes while this node is a manager.
 pub async fn follow(client: &Client, events: &Events) {
     let mut last_version = INITIAL_VERSION;
     loop {
         if let Err(code) = watch(client, events, &mut last_version).await
             && code == Code::FailedPrecondition
         {
-            // It is in no cluster, or in another one soon.
+            // The node is not in a cluster and may join a different one.
             last_version = INITIAL_VERSION;
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -53,7 +53,7 @@ async fn watch(client: &Client, events: &Events, last_version: &mut u64) -> Resu
     Ok(())
 }
 
-/// `now` is the time of a removal: nothing else says when it was.
+/// Converts a watch event. `now` is used as the time of removals, which carry no timestamp.
 fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
     let (object, previous) = (event.object.as_ref()?, event.previous.as_ref());
     let new_event = |kind, id: &str, name: &str, meta: &Option<Meta>| {
@@ -76,7 +76,7 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
         });
     }
     if let Some(network) = Network::from_object(object) {
-        // One that is removed has no name any more while tasks still use it, but its spec says it.
+        // Read the name from the spec, because a network pending deletion no longer reports one.
         let spec = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
         let name = spec.map_or("", |annotations| annotations.name.as_str());
         return new_event("network", &network.id, name, &network.meta);
@@ -88,7 +88,7 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
     new_event("config", &config.id, config.name(), &config.meta)
 }
 
-/// Docker's word for it, and when it was.
+/// Returns the Docker action name and the event time.
 fn action_and_time(action: ChangeAction, meta: Option<&Meta>, now: i64) -> (&'static str, i64) {
     let (name, time) = match action {
         ChangeAction::Created => ("create", meta.and_then(|meta| meta.created_at.as_ref())),

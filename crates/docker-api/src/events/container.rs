@@ -1,4 +1,4 @@
-//! Events of the engine's containers, the tasks' among them.
+//! Container events from the engine, including task containers.
 
 use swarm_engine::{ContainerAction, ContainerEvent, Engine, HealthState};
 use swarm_standalone::Containers;
@@ -7,7 +7,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::attachments::AttachmentTracker;
 use super::{Event, Events, Scope};
 
-/// Passes on what happens to containers for as long as there is an engine.
+/// Emits container events until the engine shuts down.
 pub async fn follow(engine: &Engine, containers: &Containers, events: &Events) {
     let (mut receiver, mut attachments) = (engine.events(), AttachmentTracker::default());
     loop {
@@ -23,14 +23,14 @@ pub async fn follow(engine: &Engine, containers: &Containers, events: &Events) {
                 }
             }
             Err(RecvError::Lagged(dropped)) => {
-                tracing::warn!(dropped, "events of containers were lost")
+                tracing::warn!(dropped, "event subscriber lagged; dropped container events")
             }
             Err(RecvError::Closed) => return,
         }
     }
 }
 
-/// An event has all labels of its container: clients filter by them.
+/// Converts an engine event. All container labels are included because clients filter on them.
 fn convert(event: ContainerEvent) -> Event {
     let time_nano = i64::try_from(event.timestamp).unwrap_or(i64::MAX);
     let new_event = |action: &str| {

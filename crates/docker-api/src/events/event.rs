@@ -1,4 +1,4 @@
-//! One event, as Docker writes it.
+//! Event type and its Docker JSON representation.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -8,17 +8,17 @@ use swarm_api::time::unix_nanos;
 use swarm_docker_types::ObjectBuilder;
 use swarm_engine::ContainerState;
 
-/// Where something happened.
+/// Scope of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// On this node.
+    /// The event is local to this node.
     Local,
-    /// In the cluster.
+    /// The event is cluster-wide.
     Swarm,
 }
 
 impl Scope {
-    /// In Docker's words.
+    /// Returns Docker's name for the scope.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -27,37 +27,37 @@ impl Scope {
     }
 }
 
-/// Something that happened to an object.
+/// An event on a container, service or other object.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// `container`, `service` and so on.
+    /// Object type, such as `container` or `service`.
     pub kind: &'static str,
-    /// `create`, `start` and so on.
+    /// Action, such as `create` or `start`.
     pub action: String,
-    /// Of the object.
+    /// Object ID.
     pub id: String,
-    /// Its name and labels, and what changed.
+    /// Object name, labels and changed fields.
     pub attributes: BTreeMap<String, String>,
     pub scope: Scope,
-    /// Nanoseconds since 1970.
+    /// Unix time in nanoseconds.
     pub time_nano: i64,
-    /// Whether it concerns a build container.
+    /// Whether the event is for a build container.
     pub is_build: bool,
 }
 
 impl Event {
-    /// Without attributes.
+    /// Creates an event with no attributes.
     pub fn new(kind: &'static str, action: &str, id: &str, scope: Scope, time_nano: i64) -> Self {
         let (action, id) = (action.to_owned(), id.to_owned());
         Self { kind, action, id, attributes: BTreeMap::new(), scope, time_nano, is_build: false }
     }
 
-    /// On this node, just now, without attributes.
+    /// Creates a local event with the current time and no attributes.
     pub fn local(kind: &'static str, action: &str, id: &str) -> Self {
         Self::new(kind, action, id, Scope::Local, unix_nanos(SystemTime::now()))
     }
 
-    /// That a client has done something with a container. It has all labels of it: clients filter by them.
+    /// Creates an event for a client action on a container. All container labels are included because clients filter on them.
     pub fn for_container(container: &ContainerState, action: &str) -> Self {
         let mut event = Self::local("container", action, &container.id);
         event.attributes.clone_from(container.labels());
@@ -65,13 +65,13 @@ impl Event {
         event.with("image", &container.spec().image).with("name", &container.name)
     }
 
-    /// With one attribute more.
+    /// Adds an attribute.
     pub fn with(mut self, key: &str, value: impl ToString) -> Self {
         self.attributes.insert(key.to_owned(), value.to_string());
         self
     }
 
-    /// With `KEY.old` and `KEY.new` if the two differ.
+    /// Adds `KEY.old` and `KEY.new` attributes if the values differ.
     pub fn with_change<T: PartialEq + ToString>(self, key: &str, old: T, new: T) -> Self {
         if old == new {
             return self;
@@ -79,7 +79,8 @@ impl Event {
         self.with(&format!("{key}.old"), old.to_string()).with(&format!("{key}.new"), new)
     }
 
-    /// Containers and images have their id and action twice, as clients of long ago read them.
+    /// Converts the event to Docker's JSON format. Container and image events also include the legacy `status`, `id` and
+    /// `from` fields for older clients.
     pub fn to_json(&self) -> Value {
         let mut object = ObjectBuilder::default();
         if matches!(self.kind, "container" | "image") {

@@ -1,4 +1,4 @@
-//! Events of the engine's volumes.
+//! Volume events from the engine.
 
 use swarm_engine::Engine;
 use swarm_engine::volume::VolumeAction;
@@ -6,14 +6,14 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{Event, Events};
 
-/// Passes on what happens to volumes for as long as there is an engine.
+/// Emits volume events until the engine shuts down.
 pub async fn follow(engine: &Engine, events: &Events) {
     let mut receiver = engine.volumes().events();
     loop {
         let (action, name) = match receiver.recv().await {
             Ok(event) => event,
             Err(RecvError::Lagged(dropped)) => {
-                tracing::warn!(dropped, "events of volumes were lost");
+                tracing::warn!(dropped, "event subscriber lagged; dropped volume events");
                 continue;
             }
             Err(RecvError::Closed) => return,

@@ -1,11 +1,11 @@
-//! Estimates the memory of a parsed JSON document, which can be a hundred times the length of its text. Pure.
+//! Estimates the memory used by a parsed JSON document, which can be a hundred times its encoded size.
 
-/// Bytes of the first node of an object's map.
+/// Size of the first node of an object's map in bytes.
 const OBJECT_BYTES: usize = 700;
-/// Bytes of one element or member, including spare capacity.
+/// Size of an array element or object member in bytes, including spare capacity.
 const VALUE_BYTES: usize = 128;
 
-/// Returns the approximate bytes that `json` takes after parsing, without the contents of strings.
+/// Returns the approximate size of `json` after parsing, in bytes, excluding string contents.
 pub fn estimate(json: &[u8]) -> usize {
     let (mut total, mut is_in_string) = (0, false);
     let mut bytes = json.iter();

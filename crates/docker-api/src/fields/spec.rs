@@ -1,4 +1,4 @@
-//! What the specs of several kinds of objects have in common.
+//! Parsers for fields shared by several spec types.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,28 @@ use super::Fields;
 use crate::error::{Error, Result};
 
 impl Fields {
-    /// Name and labels.
+    /// Reads the name and labels.
     pub fn annotations(&mut self) -> Result<Annotations> {
         Ok(Annotations { name: self.string("Name")?, labels: self.map("Labels")? })
     }
 
-    /// Bytes, which JSON has in base 64.
+    /// Reads base64-encoded bytes.
     pub fn bytes(&mut self, key: &str) -> Result<Vec<u8>> {
         let name = self.field_path(key);
         let text = self.string(key)?;
         STANDARD.decode(text).map_err(|error| {
-            Error::invalid(format!("invalid JSON: {name} must be in base 64: {error}"))
+            Error::invalid(format!("invalid JSON: {name} must be valid base64: {error}"))
         })
     }
 
-    /// What fills a secret or config in for each task; empty if nothing does.
+    /// Reads the templating driver of a secret or config. Returns an empty string if templating is disabled.
     pub fn templating(&mut self) -> Result<String> {
         let mut driver = self.object("Templating")?;
         driver.reject_if_set("Options")?;
         driver.string("Name")
     }
 
-    /// Texts by name, if the client sent any: then they take the place of those that there are.
+    /// Reads a string map if present. A map that is present replaces the existing values.
     pub fn optional_map(&mut self, key: &str) -> Result<Option<BTreeMap<String, String>>> {
         if self.has(key) { self.map(key).map(Some) } else { Ok(None) }
     }
@@ -47,7 +47,7 @@ mod tests {
         assert_eq!(read(r#"{"data":"aGk="}"#).unwrap(), b"hi");
         assert_eq!(read("{}").unwrap(), b"");
         let message = read(r#"{"Data":"hi!"}"#).unwrap_err().message;
-        assert!(message.starts_with("invalid JSON: Data must be in base 64"), "{message}");
+        assert!(message.starts_with("invalid JSON: Data must be valid base64"), "{message}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Whether objects pass filters. Several values of one key are alternatives; of labels, all must be there.
+//! Filter matching. Multiple values for a key are ORed, except for labels, which must all match.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -10,36 +10,37 @@ use crate::error::{Error, Result};
 
 type Labels = BTreeMap<String, String>;
 
-/// Docker's words for yes and no.
+/// Boolean values that Docker accepts in filters.
 pub const BOOL_VALUES: &[&str] = &["true", "false", "1", "0"];
 
-/// Whether a filter's value is one of the words for yes.
+/// Returns whether a boolean filter value is true.
 pub fn is_true(value: &str) -> bool {
     matches!(value, "true" | "1")
 }
 
 impl Filters {
-    /// Refuses values that nothing could pass: `known` has those that there are, by key.
+    /// Validates filter values against `allowed`, which lists the valid values for each key.
     pub fn validate(&self, allowed: &[(&str, &[&str])]) -> Result<()> {
         for (key, allowed) in allowed {
             if let Some(invalid) =
                 self.values(key).iter().find(|value| !allowed.contains(&value.as_str()))
             {
                 let allowed = allowed.join(", ");
-                let message = format!("invalid filter '{key}={invalid}': allowed are {allowed}");
+                let message =
+                    format!("invalid filter '{key}={invalid}': expected one of {allowed}");
                 return Err(Error::invalid(message));
             }
         }
         Ok(())
     }
 
-    /// Whether `key` is not filtered by, or one of its values passes.
+    /// Returns whether `key` has no values or `predicate` accepts at least one value.
     pub fn match_any(&self, key: &str, predicate: impl Fn(&str) -> bool) -> bool {
         let values = self.values(key);
         values.is_empty() || values.iter().any(|value| predicate(value))
     }
 
-    /// Whether all labels that `key` asks for are there, as `NAME` or `NAME=VALUE`.
+    /// Returns whether `labels` matches every `NAME` or `NAME=VALUE` filter for `key`.
     pub fn match_labels(&self, key: &str, labels: Option<&Labels>) -> bool {
         self.values(key).iter().all(|filter| {
             let (name, value) = filter.split_once('=').unzip();
@@ -48,14 +49,14 @@ impl Filters {
         })
     }
 
-    /// Whether something with these labels may be pruned: it has all of `label`, and not all of `label!`.
+    /// Returns whether an object with these labels can be pruned: it must match `label` and must not match `label!`.
     pub fn match_prune_labels(&self, labels: Option<&Labels>) -> bool {
         let is_excluded = !self.values("label!").is_empty() && self.match_labels("label!", labels);
         !is_excluded && self.match_labels("label", labels)
     }
 
-    /// Before which time something must have been made, in nanoseconds since 1970: given as RFC 3339, as seconds since 1970 or as
-    /// an age.
+    /// Parses the `until` filter into nanoseconds since the Unix epoch. Accepts an RFC 3339 timestamp, a Unix timestamp
+    /// in seconds, or a duration relative to the current time.
     pub fn until(&self) -> Result<Option<i64>> {
         let Some(text) = self.values("until").first() else { return Ok(None) };
         let seconds = text.parse::<i64>().ok().and_then(|s| s.checked_mul(1_000_000_000));
@@ -66,8 +67,8 @@ impl Filters {
         let time = || i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok();
         let until = seconds.or_else(age).or_else(time).ok_or_else(|| {
             Error::invalid(format!(
-                "invalid filter 'until={text}': want a time as 2026-01-02T15:04:05Z or an age \
-                 as 10m"
+                "invalid filter 'until={text}': expected a timestamp (e.g. \
+                 2026-01-02T15:04:05Z) or a duration (e.g. 10m)"
             ))
         })?;
         Ok(Some(until))
@@ -90,7 +91,7 @@ mod tests {
         let allowed: &[(&str, &[&str])] = &[("name", BOOL_VALUES), ("label", &[])];
         assert!(filters(r#"{"name":["true","0"]}"#).validate(allowed).is_ok());
         let message = filters(r#"{"name":["maybe"]}"#).validate(allowed).unwrap_err().message;
-        assert_eq!(message, "invalid filter 'name=maybe': allowed are true, false, 1, 0");
+        assert_eq!(message, "invalid filter 'name=maybe': expected one of true, false, 1, 0");
     }
 
     #[test]

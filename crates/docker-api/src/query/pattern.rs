@@ -1,31 +1,31 @@
-//! Filter values that are patterns. They are compiled once per request, and their number, length and size are limited.
+//! Pattern filters. Patterns are compiled once per request, with limits on their count, length and compiled size.
 
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::Filters;
 use crate::error::{Error, Result};
 
-/// Most values of one filter that are expensive to match: regular expressions, globs and port ranges.
+/// Maximum number of expensive values (regular expressions, globs and port ranges) per filter.
 const MAX_PATTERNS: usize = 64;
-/// Longest pattern in bytes. Names are shorter.
+/// Maximum pattern length in bytes. Exceeds the length of any name.
 const MAX_PATTERN_LEN: usize = 512;
-/// Most memory for one compiled expression, and for its cache, in bytes.
+/// Memory limit in bytes for a compiled expression and for its cache.
 const MAX_COMPILED_SIZE: usize = 64 << 10;
 
 /// Characters with a special meaning in a regular expression.
 const SPECIAL: [char; 14] = ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
-/// The compiled values of one filter. A text passes if it equals a value or contains a match.
+/// The compiled values of a filter. A string matches if it equals a value or contains a match.
 #[derive(Debug)]
 pub struct Patterns<'a> {
     /// Values without special characters.
     literals: Vec<&'a str>,
-    /// As in Docker, an invalid expression is no error: it only matches the identical text.
+    /// As in Docker, an invalid expression is not an error and matches only an identical string.
     expressions: Vec<(&'a str, Option<Regex>)>,
 }
 
 impl Patterns<'_> {
-    /// Returns whether `text` passes. Every text passes a filter without values.
+    /// Returns whether `text` matches. A filter without values matches every string.
     pub fn matches(&self, text: &str) -> bool {
         let matches = |(value, regex): &(&str, Option<Regex>)| {
             *value == text || regex.as_ref().is_some_and(|regex| regex.is_match(text.as_bytes()))
@@ -66,8 +66,8 @@ fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
     Err(Error::invalid(format!("invalid filter '{key}': {problem}")))
 }
 
-/// Unicode is off: `\w` and `\d` are ASCII classes in Docker too, and case-folding a Unicode class takes milliseconds before
-/// any size limit applies.
+/// Compiles `pattern` with Unicode disabled. `\w` and `\d` are ASCII classes in Docker too, and case-folding a Unicode
+/// class takes milliseconds before any size limit applies.
 fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
     let mut builder = RegexBuilder::new(pattern);
     builder.unicode(false).size_limit(MAX_COMPILED_SIZE).dfa_size_limit(MAX_COMPILED_SIZE);
@@ -82,7 +82,7 @@ fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
     Err(Error::invalid(format!("invalid filter '{key}={pattern}': {problem}")))
 }
 
-/// Whether the pattern has `\p`, `\P` or a flag group that turns Unicode on again.
+/// Returns whether the pattern contains `\p`, `\P` or a flag group that re-enables Unicode.
 fn needs_unicode(pattern: &str) -> bool {
     let has_flag = |group: &str| {
         // Verbose mode (`x`) would allow whitespace inside the next flag group. Docker has neither flag.

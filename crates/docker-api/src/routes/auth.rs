@@ -1,4 +1,4 @@
-//! `/auth`: whether a registry takes a login. Clients keep it themselves, and send it along where it is needed.
+//! `/auth`: validates registry credentials. Clients store the credentials and send them with each request that requires them.
 
 use axum::Router;
 use axum::extract::State;
@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::registry_auth::registry_name;
 
-/// The calls of this module.
+/// Returns the `/auth` route.
 pub fn routes() -> Router<Api> {
     Router::new().route("/auth", post(check_credentials))
 }
@@ -29,7 +29,7 @@ async fn check_credentials(State(api): State<Api>, mut body: Fields) -> Result<J
     let request = CheckRegistryAuthRequest { auth: Some(auth) };
     let result = api.client().images().check_registry_auth(request).await;
     result.map_err(|status| match status.code() {
-        // Clients tell a wrong password from all else by it.
+        // Clients rely on 401 to distinguish invalid credentials from other errors.
         Code::PermissionDenied => Error::new(StatusCode::UNAUTHORIZED, status.message()),
         _ => status.into(),
     })?;

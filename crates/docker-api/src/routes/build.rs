@@ -1,4 +1,4 @@
-//! `/build`: an image of a folder with a Dockerfile, by the calls of Docker's classic builder. `/build/prune`: what builds keep.
+//! `/build` builds an image from a build context using Docker's classic builder API. `/build/prune` prunes the build cache.
 
 mod output;
 mod request;
@@ -25,10 +25,10 @@ use crate::routes::images::json_progress::{self, ProgressWriter};
 use crate::routes::images::{emit_event, upload};
 use output::{OutputFormatter, short_id};
 
-/// Events that wait for a slow client.
+/// Number of build events buffered for a slow client.
 const EVENT_QUEUE_SIZE: usize = 256;
 
-/// The calls of this module.
+/// Returns the `/build` routes.
 pub fn routes() -> Router<Api> {
     Router::new().route("/build", post(build)).route("/build/prune", post(prune))
 }
@@ -88,12 +88,12 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
     .await
 }
 
-/// Whether something was told before the error, so that the answer has begun.
+/// Returns whether the error occurred in a build step, after the response has started.
 fn is_step_error(error: &BuildError) -> bool {
     matches!(error, BuildError::Step { .. })
 }
 
-/// Clients find the image by these words.
+/// Reports a successful build. Clients parse these messages to find the image ID.
 async fn report_success(api: &Api, lines: &ProgressWriter, output: BuiltImage, is_quiet: bool) {
     if is_quiet {
         return lines.send(json!({ "stream": format!("{}\n", output.id) })).await;
@@ -109,7 +109,7 @@ async fn report_success(api: &Api, lines: &ProgressWriter, output: BuiltImage, i
 
 async fn report_failure(lines: &ProgressWriter, error: BuildError) -> Result<()> {
     let Some(code) = error.exit_code() else { return Err(to_api_error(error)) };
-    // Clients know it by these words, with a capital.
+    // Clients match the capitalized message.
     let message = error.cause().to_string().replacen("the", "The", 1);
     let detail = json!({ "code": code, "message": message });
     let line = json!({ "errorDetail": detail, "error": message });
@@ -117,7 +117,7 @@ async fn report_failure(lines: &ProgressWriter, error: BuildError) -> Result<()>
     Ok(())
 }
 
-/// The error with the status that Docker has for its cause.
+/// Converts a build error to an API error, with the status code that Docker uses for its cause.
 pub fn to_api_error(error: BuildError) -> Error {
     let message = error.to_string();
     let cause = match error {
@@ -133,7 +133,7 @@ pub fn to_api_error(error: BuildError) -> Error {
     Error { message, ..cause }
 }
 
-/// Removes what no build has used lately, or what no image has.
+/// Prunes build cache entries that were not used recently or are not referenced by an image.
 async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
@@ -142,7 +142,9 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let keep = keep.iter().map(|name| query.get(name)).find(|text| !["", "0"].contains(text));
     let (removed, freed) = match keep {
         Some(text) => {
-            let invalid = |_| Error::invalid(format!("invalid keep-storage '{text}': want bytes"));
+            let invalid = |_| {
+                Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
+            };
             builder.trim(text.parse().map_err(invalid)?).await
         }
         None => {
@@ -163,7 +165,7 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     Ok(Json(json!({ "CachesDeleted": removed, "SpaceReclaimed": freed })))
 }
 
-/// What `/system/df` shows.
+/// Returns the build cache usage for `/system/df`.
 pub async fn usage(api: &Api) -> Result<Value> {
     let time = |seconds: u64| {
         let time = UNIX_EPOCH + Duration::from_secs(seconds);
@@ -173,7 +175,7 @@ pub async fn usage(api: &Api) -> Result<Value> {
         json!({
             "ID": usage.id,
             "Type": if usage.is_cache_mount { "exec.cachemount" } else { "regular" },
-            // It has the command line and the build arguments of the step.
+            // The description contains the step's command line and build arguments.
             "Description": if api.is_restricted() { "" } else { usage.description.as_str() },
             "InUse": false,
             "Shared": usage.is_shared,

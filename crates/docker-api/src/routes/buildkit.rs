@@ -1,4 +1,4 @@
-//! `/grpc` and `/session`: connections of clients that build by BuildKit's protocol.
+//! `/grpc` and `/session`: connections for BuildKit clients.
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -10,15 +10,15 @@ use crate::audit;
 use crate::error::{Error, Result};
 use crate::hijack::UpgradeRequest;
 
-/// What both connections carry: HTTP/2 without TLS.
+/// Protocol of both connections: cleartext HTTP/2.
 const PROTOCOL: &str = "h2c";
 
-/// The calls of this module.
+/// Returns the BuildKit routes.
 pub fn routes() -> Router<Api> {
     Router::new().route("/grpc", post(grpc)).route("/session", post(session))
 }
 
-/// A connection on which the client calls the daemon.
+/// Upgrades to a connection for gRPC calls from the client to the daemon.
 async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
     Ok(upgrade.accept_as(PROTOCOL, move |connection| async move {
@@ -28,7 +28,7 @@ async fn grpc(State(api): State<Api>, mut request: Request) -> Result<Response> 
     }))
 }
 
-/// A connection on which the daemon calls the client.
+/// Upgrades to a connection for gRPC calls from the daemon to the client.
 async fn session(State(api): State<Api>, mut request: Request) -> Result<Response> {
     let upgrade = require_upgrade(&mut request)?;
     let headers = request.into_parts().0.headers;
@@ -40,5 +40,5 @@ async fn session(State(api): State<Api>, mut request: Request) -> Result<Respons
 
 fn require_upgrade(request: &mut Request) -> Result<UpgradeRequest> {
     UpgradeRequest::from_request(request)
-        .ok_or_else(|| Error::invalid("this call wants an upgrade to h2c"))
+        .ok_or_else(|| Error::invalid("this endpoint requires a connection upgrade to h2c"))
 }

@@ -1,4 +1,4 @@
-//! `/commit`: an image of a container.
+//! `/commit`: creates an image from a container.
 
 use axum::Router;
 use axum::extract::State;
@@ -17,12 +17,12 @@ use crate::query::Query;
 use crate::routes::containers;
 use crate::routes::images::{join_reference, now_rfc3339};
 
-/// The calls of this module.
+/// Returns the `/commit` route.
 pub fn routes() -> Router<Api> {
     Router::new().route("/commit", post(commit))
 }
 
-/// Answers with the image's id.
+/// Commits a container and returns the image ID.
 async fn commit(
     State(api): State<Api>,
     query: Query,
@@ -46,7 +46,7 @@ async fn commit(
         created: Some(now_rfc3339()),
         platform: None,
     };
-    // Who does not say otherwise wants files that fit together.
+    // Pause by default to get a consistent filesystem snapshot.
     let pause = query.get("pause").is_empty() || query.flag("pause");
     let image = api.engine().commit(&container.id, new, pause).await?;
     api.emit_container_event(
@@ -57,7 +57,7 @@ async fn commit(
     Ok((StatusCode::CREATED, Json(json!({ "Id": image.id }))))
 }
 
-/// What the client wants the image's containers to run instead of what this one runs.
+/// Parses the request body, which overrides the container's configuration in the new image.
 fn parse_config(mut body: Fields) -> Result<ImageConfig> {
     let keys = |body: &mut Fields, key| {
         Ok::<_, crate::error::Error>(

@@ -1,4 +1,4 @@
-//! `/configs`: files that tasks find in their containers.
+//! `/configs`: configuration files that are mounted into task containers.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
 
-/// The calls of this module.
+/// Returns the `/configs` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/configs", get(list))

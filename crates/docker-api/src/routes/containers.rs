@@ -1,4 +1,4 @@
-//! `/containers`: those of this node, its users' and its tasks'.
+//! `/containers`: standalone and task containers on this node.
 
 mod archive;
 mod attach;
@@ -65,17 +65,17 @@ const FILTERS: &[&str] = &[
     "volume",
 ];
 
-/// States of containers that are listed if nobody asks for all.
+/// Container states that are listed unless `all` is set.
 const ACTIVE_STATES: &[&str] = &["paused", "restarting", "running"];
 
-/// What some of them may ask for.
+/// Valid values for filters that accept a fixed set.
 const FILTER_VALUES: &[(&str, &[&str])] = &[
     ("health", &["none", "starting", "healthy", "unhealthy"]),
     ("is-task", BOOL_VALUES),
     ("status", &["created", "running", "paused", "restarting", "removing", "exited", "dead"]),
 ];
 
-/// The calls of this module.
+/// Returns the `/containers` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/containers/json", get(list))
@@ -107,7 +107,7 @@ pub fn routes() -> Router<Api> {
         .route("/containers/{id}/wait", post(wait::wait))
 }
 
-/// All containers of this node, in short and with their sizes.
+/// Returns summaries of all containers on this node, including their sizes.
 pub async fn list_with_sizes(api: &Api) -> Vec<Value> {
     let containers = api.visible_containers();
     let net_state = NetworkState::collect(api, &containers).await;
@@ -117,9 +117,9 @@ pub async fn list_with_sizes(api: &Api) -> Vec<Value> {
     containers.iter().map(summarize).collect()
 }
 
-/// The container that `reference` names.
+/// Looks up a container by name or ID.
 pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
-    // Docker shows names with a slash before them, and takes them so.
+    // Docker displays and accepts names with a leading slash.
     match api.engine().inspect(reference.trim_start_matches('/')) {
         Ok(container) if api.can_see(&container) => Ok(container),
         Ok(_) | Err(EngineError::NotFound(_)) => {
@@ -133,18 +133,20 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     filters.validate(FILTER_VALUES)?;
     if let Some(code) = filters.values("exited").iter().find(|code| code.parse::<i32>().is_err()) {
-        return Err(Error::invalid(format!("invalid filter 'exited={code}': want an exit code")));
+        return Err(Error::invalid(format!(
+            "invalid filter 'exited={code}': expected an exit code"
+        )));
     }
     let limit = match query.get("limit") {
         "" => None,
         text => {
             let invalid =
-                |_| Error::invalid(format!("invalid limit '{text}': want a whole number"));
-            // As with Docker, none is none, and so is less than that.
+                |_| Error::invalid(format!("invalid limit '{text}': expected an integer"));
+            // As in Docker, zero or a negative value means no limit.
             usize::try_from(text.parse::<i64>().map_err(invalid)?).ok().filter(|limit| *limit > 0)
         }
     };
-    // As Docker has it: asking for ended ones in any way shows them.
+    // As in Docker, any option that can select stopped containers implies `all`.
     let include_stopped = query.flag("all")
         || limit.is_some()
         || ["status", "exited", "before", "since"]
@@ -174,7 +176,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-/// When the containers were made that `before` and `since` name. A client that knows containers of other nodes says the time.
+/// Creation times from the `before` and `since` filters. To refer to a container on another node, a client passes its timestamp.
 struct TimeFilter {
     before: Option<u64>,
     since: Option<u64>,
@@ -198,7 +200,7 @@ impl TimeFilter {
     }
 }
 
-/// Names and ids match by any part of them, as with Docker.
+/// Returns whether the container matches the filters. Partial names and IDs match, as in Docker.
 fn matches_filters(
     container: &ContainerState,
     filters: &Filters,
@@ -228,7 +230,7 @@ fn matches_filters(
     let networks = LazyCell::new(|| net_state.network_names(container));
     filters.values("label").iter().all(label)
         && any("id", &|id| container.id.starts_with(id))
-        // Docker's names begin with a slash, which a pattern may have or not.
+        // Docker names start with a slash, which is optional in a pattern.
         && (names.matches(&container.name)
             || names.matches(&format!("/{}", container.name)))
         && any("status", &|status| status == net_state.state(container))
@@ -236,7 +238,7 @@ fn matches_filters(
         && any("health", &|health| health == inspect::health_name(container.health))
         && any("ancestor", &is_image)
         && any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
-        // The only one that Linux has.
+        // Linux supports only the default isolation.
         && any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
         && any("network", &|network| networks.iter().any(|name| name == network))
         && any("volume", &|filter| mounts.iter().any(|mount| mount.matches(filter)))

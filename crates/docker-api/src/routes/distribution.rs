@@ -1,4 +1,4 @@
-//! `/distribution`: what an image's name stands for now, by which clients pin a service's image.
+//! `/distribution`: resolves an image reference to its current digest. Clients use the digest to pin a service's image.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -12,9 +12,9 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::registry_auth;
 
-/// The calls of this module.
+/// Returns the `/distribution` route.
 pub fn routes() -> Router<Api> {
-    // Names have slashes.
+    // Image names can contain slashes.
     Router::new().route("/distribution/{*name}", get(inspect))
 }
 

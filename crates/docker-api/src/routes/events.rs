@@ -1,4 +1,4 @@
-//! `/events`: what happened since a time, and what happens until another, as a stream of JSON objects.
+//! `/events`: streams past and live events between `since` and `until` as JSON objects.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::events::Event;
 use crate::query::{Filters, Query};
 use crate::redact;
 
-/// Filters that Docker has for events. Most are kinds of objects, and match their ids and names.
+/// Event filters that Docker supports. Most are object types and match the object's ID or name.
 const FILTERS: &[&str] = &[
     "config",
     "container",
@@ -38,11 +38,11 @@ const FILTERS: &[&str] = &[
     "type",
     "volume",
 ];
-/// Those that match the beginning of an object's id or name, whatever its kind is.
+/// Filters that match a prefix of the object's ID or name, regardless of the object's type.
 const PREFIX_FILTERS: &[&str] =
     &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
 
-/// The calls of this module.
+/// Returns the `/events` route.
 pub fn routes() -> Router<Api> {
     Router::new().route("/events", get(events))
 }
@@ -58,12 +58,12 @@ async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
         return Err(Error::invalid(message));
     }
     let (past, receiver) = api.events().subscribe();
-    // Without a time only what happens from now on is told.
+    // Without `since`, only new events are sent.
     let past =
         past.into_iter().filter(move |event| since.is_some_and(|since| event.time_nano >= since));
-    // What is past is told also if `until` is.
+    // Past events are sent even if `until` has already passed.
     let events = stream::iter(past).chain(live_events(receiver).take_until(wait_until(until)));
-    // Redaction comes first, so that filters cannot probe the removed parts.
+    // Redact before filtering, so that filters cannot probe the removed parts.
     let is_restricted = api.is_restricted();
     let events = events.filter_map(move |event| {
         future::ready(if is_restricted { redact::event(event) } else { Some(event) })
@@ -78,14 +78,14 @@ async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     Ok(([(CONTENT_TYPE, "application/json")], api.stream(lines)).into_response())
 }
 
-/// Events as they come. A client that is too slow loses some and goes on, as with Docker.
+/// Streams live events. As in Docker, a slow client misses events but remains connected.
 fn live_events(receiver: Receiver<Arc<Event>>) -> impl Stream<Item = Arc<Event>> + Send {
     stream::unfold(receiver, |mut receiver| async move {
         loop {
             match receiver.recv().await {
                 Ok(event) => return Some((event, receiver)),
                 Err(RecvError::Lagged(dropped)) => {
-                    tracing::info!(dropped, "a client that listens to events is too slow");
+                    tracing::info!(dropped, "dropped events for slow client");
                 }
                 Err(RecvError::Closed) => return None,
             }
@@ -93,7 +93,7 @@ fn live_events(receiver: Receiver<Arc<Event>>) -> impl Stream<Item = Arc<Event>>
     })
 }
 
-/// Comes to its end at `until`, which may be over already.
+/// Returns a future that completes at `until`, which may be in the past.
 fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let Some(until) = until else { return Box::pin(future::pending()) };
     let remaining = until.saturating_sub(unix_nanos(SystemTime::now()));
@@ -101,7 +101,7 @@ fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(tokio::time::sleep(remaining))
 }
 
-/// Whether the event passes all filters. Several values of one filter are alternatives, except labels.
+/// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for labels.
 fn matches_filters(event: &Event, filters: &Filters) -> bool {
     let any = |key: &str, matches: &dyn Fn(&str) -> bool| {
         let values = filters.values(key);
@@ -127,17 +127,17 @@ fn matches_filters(event: &Event, filters: &Filters) -> bool {
         })
 }
 
-/// `health_status` stands for all that health checks say.
+/// Matches an action in full or up to its colon, so `health_status` matches every health check result.
 fn matches_action(action: &str, expected: &str) -> bool {
     let kind = action.split_once(':').map_or(action, |(kind, _)| kind);
     action == expected || kind == expected
 }
 
-/// The name of an image without its tag or digest.
+/// Strips the tag and digest from an image reference.
 pub fn strip_tag(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     match name.rsplit_once(':') {
-        // What follows the colon of a port has a slash.
+        // A colon that is followed by a slash belongs to the registry port.
         Some((name, tag)) if !tag.contains('/') => name,
         _ => name,
     }

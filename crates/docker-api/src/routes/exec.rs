@@ -1,4 +1,4 @@
-//! `/exec`: commands in containers of this node.
+//! `/exec`: runs commands in containers on this node.
 
 mod run;
 
@@ -22,7 +22,7 @@ use crate::query::Query;
 use crate::routes::containers::{find, terminal_size};
 use crate::version::Version;
 
-/// The calls of this module.
+/// Returns the exec routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/containers/{id}/exec", post(create))
@@ -79,7 +79,7 @@ async fn create(
     Ok((StatusCode::CREATED, Json(json!({ "Id": id }))))
 }
 
-/// Height and width.
+/// Parses a `[height, width]` array.
 fn parse_console_size(value: &Value) -> Option<TerminalSize> {
     let dimension = |index: usize| {
         value.get(index)?.as_u64().and_then(|dimension| u16::try_from(dimension).ok())
@@ -101,9 +101,9 @@ async fn start(
         run::start_detached(&api, exec, size).await?;
         return Ok(StatusCode::OK.into_response());
     }
-    // Who starts a command says how its output is to be written, whatever it was made with.
+    // The start request determines the output framing, regardless of the TTY setting at creation.
     let framing = LogFormat::new(body.flag("Tty")?, version);
-    // A client of ours hears by the status of the answer that a command cannot run.
+    // `StartFirst` is an extension that reports a start failure in the response status.
     if body.flag("StartFirst")?
         && let Some(upgrade) = upgrade
     {

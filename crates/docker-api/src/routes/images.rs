@@ -1,4 +1,4 @@
-//! `/images`: those of this node.
+//! `/images`: images on this node.
 
 mod import;
 mod inspect;
@@ -28,7 +28,7 @@ use crate::{redact, registry_auth};
 pub use inspect::healthcheck;
 pub use list::summary;
 
-/// The calls of this module.
+/// Returns the `/images` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/images/create", post(create))
@@ -36,14 +36,14 @@ pub fn routes() -> Router<Api> {
         .route("/images/json", get(list::list))
         .route("/images/load", post(load::load))
         .route("/images/prune", post(remove::prune))
-        // Names have slashes.
+        // Image names can contain slashes.
         .route("/images/{*name}", get(dispatch_get).post(dispatch_post).delete(remove::remove))
 }
 
-/// `POST /images/create`: an image comes from a registry or from the body.
+/// `POST /images/create`: pulls an image from a registry or imports it from the request body.
 async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     match (query.get("fromImage"), query.get("fromSrc")) {
-        ("", "") => Err(Error::invalid("either fromImage or fromSrc must say what to create")),
+        ("", "") => Err(Error::invalid("either fromImage or fromSrc is required")),
         ("", "-") => import::import(&api, &query, request.into_body()).await,
         ("", _) => Err(Error::unsupported("fromSrc with a URL")),
         _ => pull::pull(&api, &query, request.headers()).await,
@@ -95,7 +95,7 @@ async fn dispatch_post(
     }
 }
 
-/// Tells of something that was done with an image.
+/// Emits an image event.
 pub fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
     api.events().emit(Event::local("image", action, id).with("name", name));
 }
@@ -104,7 +104,7 @@ async fn find(api: &Api, name: &str) -> Result<Image> {
     api.engine().images().get(name).await.map_err(|error| map_not_found(name, error))
 }
 
-/// Says as Docker does that there is no such image. Clients know it by these words.
+/// Maps a missing image to Docker's `No such image` error, which clients match.
 fn map_not_found(name: &str, error: ImageError) -> Error {
     match error {
         ImageError::NotFound(_) => Error::not_found(format!("No such image: {name}")),
@@ -112,7 +112,7 @@ fn map_not_found(name: &str, error: ImageError) -> Error {
     }
 }
 
-/// The name of an image that clients tell in two parts. The second one, a tag or a digest, may be in the first one as well.
+/// Joins a repository and a tag or digest into an image reference. A non-empty `tag` replaces any tag or digest in `repository`.
 pub fn join_reference(repository: &str, tag: &str) -> String {
     match tag {
         "" => repository.to_owned(),
@@ -126,12 +126,12 @@ pub fn platform_param(query: &Query) -> Result<Option<Platform>> {
     Ok(value.map(str::parse).transpose()?)
 }
 
-/// Fails if the request is about some of an image's platforms. An image has one here.
+/// Rejects the `platform` parameter, because stored images have a single platform.
 fn reject_platform(query: &Query) -> Result<()> {
     if query.get("platform").is_empty() { Ok(()) } else { Err(Error::unsupported("platform")) }
 }
 
-/// The credentials that came with the request, for the registry of the image.
+/// Returns the request's credentials for the registry of `image`.
 fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<image::RegistryAuth>> {
     let auth = registry_auth::for_image(headers, image)?;
     Ok(auth.and_then(|auth| {
@@ -139,7 +139,7 @@ fn credentials(headers: &HeaderMap, image: &str) -> Result<Option<image::Registr
     }))
 }
 
-/// The time in RFC 3339.
+/// Returns the current time in RFC 3339 format.
 pub fn now_rfc3339() -> String {
     jiff::Timestamp::now().to_string()
 }

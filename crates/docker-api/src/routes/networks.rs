@@ -1,4 +1,4 @@
-//! `/networks`: those of the cluster, and those of this node alone. A node that manages nothing shows only these, as Docker does.
+//! `/networks`: swarm-scoped and node-local networks. As in Docker, a non-manager node shows only the networks on that node.
 
 mod connect;
 mod local;
@@ -34,7 +34,7 @@ use crate::query::{BOOL_VALUES, Filters, Query, is_true};
 
 use self::spec::NetworkCreate;
 
-/// The calls of this module.
+/// Returns the `/networks` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/networks", get(list))
@@ -45,7 +45,7 @@ pub fn routes() -> Router<Api> {
         .route("/networks/{id}/disconnect", post(disconnect))
 }
 
-/// The cluster's networks; on a node that is no manager, those that it is in.
+/// Lists the swarm-scoped networks. On a non-manager node, lists only the networks that the node is attached to.
 async fn cluster_networks(api: &Api) -> Result<Vec<Network>> {
     match call!(api.client(), list_networks, ListNetworksRequest::default()) {
         Ok(response) => Ok(response.networks),
@@ -66,7 +66,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
             .retain(|n| filters.match_any("dangling", |value| is_true(value) == is_dangling(n)));
     }
     networks.retain(|network| !network.is_pending_delete());
-    // Nobody can do without those that every node has.
+    // Predefined networks are never dangling.
     let is_dangling =
         |local: &Network| !is_predefined(local) && api.containers().members(&local.id).is_empty();
     let local = local::all(&api).into_iter();
@@ -95,7 +95,7 @@ fn matcher(filters: &Filters) -> Result<impl Fn(&Network) -> bool> {
     })
 }
 
-/// Ids of the networks that services or connected tasks are in.
+/// Returns the IDs of the networks that services or non-terminal tasks use.
 async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
@@ -104,7 +104,7 @@ async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     Ok(targets.chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id)).collect())
 }
 
-/// The network that is meant: one of this node before one of the cluster.
+/// Looks up a network by name or ID. Local networks take precedence over swarm-scoped networks.
 async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
     let missing = || Error::not_found(format!("network {reference} not found"));
     if matches!(scope, "" | "local")
@@ -168,7 +168,7 @@ async fn inspect(
     Ok(Json(details))
 }
 
-/// The containers of this node in a network of the cluster, of which these are the tasks.
+/// Returns the containers on this node that are attached to a swarm-scoped network. `tasks` are the node's tasks.
 fn members(api: &Api, network: &Network, tasks: &[Task]) -> Value {
     let mut entries = containers(network, tasks);
     if let Some(entries) = entries.as_object_mut() {
@@ -177,7 +177,7 @@ fn members(api: &Api, network: &Network, tasks: &[Task]) -> Value {
     entries
 }
 
-/// With all that is in it on all nodes.
+/// Builds the verbose response, which covers the network's members on all nodes.
 async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
@@ -202,7 +202,7 @@ async fn create(
         NetworkCreate::Swarm(spec) => spec,
         NetworkCreate::Local(config) => {
             audit.set_object(format!("network {}", config.name));
-            api.deny_operator("a network of this node")?;
+            api.deny_operator("managing a node-local network")?;
             let created = api.containers().create_network(config).await?;
             emit_event(&api, "create", &created.id, &created.name);
             return Ok((StatusCode::CREATED, Json(json!({"Id": created.id, "Warning": ""}))));
@@ -229,7 +229,7 @@ async fn remove(
         return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
     if network.scope() == "local" {
-        api.deny_operator("a network of this node")?;
+        api.deny_operator("managing a node-local network")?;
         let removed = api.containers().remove_network(&network.id).await?;
         emit_event(&api, "destroy", &removed.id, &removed.name);
         return Ok(StatusCode::NO_CONTENT);
@@ -259,7 +259,7 @@ async fn disconnect(
     connect::disconnect(&api, &audit, &reference, network, body).await
 }
 
-/// Removes what is not used. The managers know best what is: they refuse to remove it.
+/// Removes unused networks. The managers determine whether a swarm-scoped network is in use, and reject its removal if so.
 async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
@@ -268,7 +268,7 @@ async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Jso
         .into_iter()
         .filter(|n| !is_predefined(n) && should_prune(n, &filters, until));
     for network in local {
-        // A container is in it, or it was removed meanwhile.
+        // Fails if a container is attached or the network was removed concurrently.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
             emit_event(&api, "destroy", &deleted.id, &deleted.name);
             removed.push(deleted.name);
@@ -288,13 +288,13 @@ async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Jso
     Ok(Json(json!({ "NetworksDeleted": removed })))
 }
 
-/// Tells those who listen of a change to a network of this node.
+/// Emits an event for a local network.
 fn emit_event(api: &Api, action: &str, id: &str, name: &str) {
     let event = Event::local("network", action, id);
     api.events().emit(event.with("name", name).with("type", "bridge"));
 }
 
-/// It is used, or was removed meanwhile.
+/// Returns whether `code` indicates that the network is in use or already removed.
 fn is_skippable(code: Code) -> bool {
     matches!(code, Code::FailedPrecondition | Code::NotFound)
 }

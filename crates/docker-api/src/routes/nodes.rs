@@ -1,4 +1,4 @@
-//! `/nodes`: who is in the cluster, and as what.
+//! `/nodes`: cluster members and their roles.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -27,7 +27,7 @@ const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
     ("drain", NodeAvailability::Drain),
 ];
 
-/// The calls of this module.
+/// Returns the `/nodes` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/nodes", get(list))
@@ -35,7 +35,7 @@ pub fn routes() -> Router<Api> {
         .route("/nodes/{id}/update", post(update))
 }
 
-/// By which clients tell whether a node trusts what the cluster trusts.
+/// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
 async fn fetch_roots(api: &Api) -> Result<RootCas> {
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
     Ok(RootCas::new(cluster.root_ca.as_ref()))
@@ -54,7 +54,7 @@ fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
     let role = |name: &String| {
         let entry = ROLES.iter().find(|(value, _)| value == name);
         entry.map(|(_, role)| i32::from(*role)).ok_or_else(|| {
-            Error::invalid(format!("invalid role filter '{name}': want worker or manager"))
+            Error::invalid(format!("invalid role filter '{name}': expected worker or manager"))
         })
     };
     let list_filters = ListFilters { labels: Default::default(), ..filters.to_object_filters() };
@@ -62,8 +62,8 @@ fn list_request(filters: &Filters) -> Result<ListNodesRequest> {
     Ok(ListNodesRequest { filters: Some(list_filters), roles })
 }
 
-/// Labels are those of the engine here, and those that managers gave the node have a filter of their own. Whoever is in the list
-/// has been accepted.
+/// Applies the local filters. `label` matches engine labels and `node.label` matches node labels. All listed nodes have
+/// the membership `accepted`.
 fn matches_filters(node: &Node, filters: &Filters) -> bool {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     filters.match_any("membership", |value| value == "accepted")
@@ -79,10 +79,10 @@ async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result<Jso
 }
 
 fn parse_spec(mut body: Fields) -> Result<NodeSpec> {
-    // Left out by mistake, they would make a manager a worker, and have a drained node take tasks.
+    // Require both keys: their defaults would demote a manager or reactivate a drained node.
     for key in ["Role", "Availability"] {
         if !body.has(key) {
-            return Err(Error::invalid(format!("invalid {key}: a node's spec must have one")));
+            return Err(Error::invalid(format!("invalid node spec: {key} is required")));
         }
     }
     Ok(NodeSpec {

@@ -1,4 +1,4 @@
-//! `/secrets`: what tasks may read and nobody else.
+//! `/secrets`: sensitive data that only tasks can read.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::fields::Fields;
 use crate::query::Query;
 
-/// The calls of this module.
+/// Returns the `/secrets` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/secrets", get(list))
@@ -38,7 +38,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 }
 
 fn parse_spec(mut body: Fields) -> Result<SecretSpec> {
-    // What would ask another program for the data.
+    // External secret drivers are not supported.
     body.reject_if_set("Driver")?;
     Ok(SecretSpec {
         annotations: Some(body.annotations()?),

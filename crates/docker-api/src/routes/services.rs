@@ -1,4 +1,4 @@
-//! `/services`: what the cluster is to run.
+//! `/services`: swarm services.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,10 +28,11 @@ use crate::query::Query;
 use crate::version::Version;
 use crate::{registry_auth, service_spec};
 
-/// Services that are asked for by name. If more have changed, all are asked for: the managers look for each name in all services.
+/// Maximum number of services to request by ID. If more have changed, all services are requested, because the managers
+/// scan every service for each ID.
 const MAX_ID_FILTERS: usize = 64;
 
-/// The calls of this module.
+/// Returns the `/services` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/services", get(list))
@@ -41,7 +42,7 @@ pub fn routes() -> Router<Api> {
         .route("/services/{id}/logs", get(read_logs))
 }
 
-/// The networks, for the addresses in them.
+/// Fetches the networks, which are needed to format addresses.
 pub async fn fetch_networks(api: &Api) -> Result<Networks> {
     let response = call!(api, list_networks, ListNetworksRequest::default())?;
     Ok(Networks::new(&response.networks))
@@ -65,7 +66,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let missing: Vec<&String> =
         cached.iter().filter(|(json, _)| json.is_none()).map(|(_, id)| id).collect();
     let fetched = fetch_and_cache(&api, request, &missing).await?;
-    // One that was removed meanwhile has no text.
+    // Skip services that were removed between the two requests.
     let json = |(json, id): (Option<Arc<str>>, String)| {
         Some((json.or_else(|| fetched.get(&id).cloned())?, id))
     };
@@ -77,7 +78,7 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-/// The texts of the services with these ids, which are among those that were asked for. They are kept.
+/// Fetches, serializes and caches the services in `ids`, a subset of the results of `base_request`.
 async fn fetch_and_cache(
     api: &Api,
     base_request: ListServicesRequest,
@@ -95,7 +96,7 @@ async fn fetch_and_cache(
     if api.is_restricted() {
         services.iter_mut().for_each(redact_service);
     }
-    // Asked for later, so that those of all services are there.
+    // Fetch the networks after the services, so that every referenced network is included.
     let networks = fetch_networks(api).await?;
     let serialize = |mut service: Service| {
         omit_defaults(&mut service);
@@ -106,7 +107,7 @@ async fn fetch_and_cache(
     Ok(services.into_iter().map(serialize).collect())
 }
 
-/// Appends the object of this text, with another field if there are `counts`.
+/// Appends a serialized service to `out`, adding `ServiceStatus` if `counts` is set.
 fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>) {
     match (counts, json.strip_suffix('}')) {
         (Some(counts), Some(fields)) => {
@@ -145,7 +146,7 @@ async fn inspect(
     Ok(Json(to_json(&service, &networks)))
 }
 
-/// The image that a spec's tasks run.
+/// Returns the image in the spec's task template.
 fn image(spec: &ServiceSpec) -> &str {
     spec.container().map_or("", |container| &container.image)
 }
@@ -162,7 +163,7 @@ async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Res
     Ok((StatusCode::CREATED, Json(body)).into_response())
 }
 
-/// Go writes a list without elements so.
+/// Returns `None` for an empty list, because Go encodes a nil slice as `null`.
 fn or_null(warnings: Vec<String>) -> Option<Vec<String>> {
     Some(warnings).filter(|warnings| !warnings.is_empty())
 }
@@ -175,11 +176,11 @@ async fn update(
     body: Fields,
 ) -> Result<Json<Value>> {
     let version = Some(query.version("service")?);
-    // The cluster keeps credentials beside the service, and not with each spec that it had.
+    // Credentials are stored per service, not per spec version, so both values have the same effect.
     let auth_source = query.get("registryAuthFrom");
     if !matches!(auth_source, "" | "spec" | "previous-spec") {
         let message = format!(
-            "unsupported registryAuthFrom value '{auth_source}': want spec or previous-spec"
+            "unsupported registryAuthFrom value '{auth_source}': expected spec or previous-spec"
         );
         return Err(Error::invalid(message));
     }
@@ -187,7 +188,8 @@ async fn update(
         "" | "none" => false,
         "previous" => true,
         other => {
-            let message = format!("unrecognized rollback option '{other}': want previous or none");
+            let message =
+                format!("unrecognized rollback option '{other}': expected previous or none");
             return Err(Error::invalid(message));
         }
     };

@@ -1,4 +1,4 @@
-//! `/swarm`: this node's way into a cluster and out of it, and the cluster's settings.
+//! `/swarm`: cluster membership of this node (init, join, leave) and cluster settings.
 
 mod settings;
 
@@ -32,16 +32,18 @@ const AVAILABILITIES: &[(&str, NodeAvailability)] = &[
     ("drain", NodeAvailability::Drain),
 ];
 
-/// A node registers within a fraction of a second. On a busy machine it takes longer than clients want to wait.
+/// Maximum wait for the node to become ready. Registration usually takes under a second, and clients should not block
+/// longer on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two looks at the node.
+/// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave \
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"docker swarm \
+ leave\" to leave \
      this swarm and join another one.";
 const NOT_IN_SWARM: &str = "This node is not part of a swarm";
 
-/// The calls of this module.
+/// Returns the `/swarm` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/swarm", get(inspect))
@@ -61,7 +63,7 @@ async fn inspect(State(api): State<Api>) -> Result<Json<Value>> {
     Ok(Json(to_json(&fetch_cluster(&api).await?)))
 }
 
-/// Whether this node is in a cluster, as far as it knows.
+/// Returns this node's local membership state.
 async fn local_state(api: &Api) -> Result<LocalState> {
     Ok(api.client().node().info(InfoRequest {}).await?.into_inner().state())
 }
@@ -70,7 +72,7 @@ fn unavailable(message: &str) -> Error {
     Error::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-/// What the node itself refuses because of what it is at the moment, Docker calls unavailable.
+/// Maps errors caused by the node's current state to 503, as Docker does.
 fn to_api_error(status: Status) -> Error {
     if status.code() == Code::FailedPrecondition {
         unavailable(status.message())
@@ -99,11 +101,11 @@ async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     }
     let is_new = !request.force_new_cluster;
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
-    // Waits until the new manager serves.
+    // Blocks until the new manager is serving.
     let cluster = fetch_cluster(&api).await?;
     if let Err(error) = apply_initial_settings(&api, cluster, &changes).await {
         if is_new {
-            // The client is told that there is no cluster, so there must be none.
+            // The client receives an error, so undo the initialization.
             let result = api.client().node().leave(LeaveRequest { force: true }).await;
             result.map_err(to_api_error)?;
         }
@@ -113,7 +115,7 @@ async fn init(State(api): State<Api>, mut body: Fields) -> Result<Json<Value>> {
     Ok(Json(response.node_id.into()))
 }
 
-/// Waits until the first node takes tasks, as Docker does. The swarm is there, so a node that takes longer is no failure.
+/// Waits for the first node to become ready, as Docker does. A timeout is not an error, because the swarm already exists.
 async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
@@ -126,14 +128,16 @@ async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// Gives a new cluster the settings that it was asked for with.
+/// Applies the requested settings to a new cluster.
 async fn apply_initial_settings(
     api: &Api,
     cluster: Cluster,
     changes: &SettingsUpdate,
 ) -> Result<()> {
     if changes.signing_ca.is_set() {
-        return Err(Error::unsupported("a new swarm with a root of the user's (SigningCACert)"));
+        return Err(Error::unsupported(
+            "initializing a swarm with a custom root CA (SigningCACert)",
+        ));
     }
     let current = cluster.spec.unwrap_or_default();
     let mut spec = current.clone();

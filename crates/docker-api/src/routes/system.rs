@@ -1,4 +1,4 @@
-//! The daemon itself: `/_ping`, `/version`, `/info`, `/system/df`, `/plugins`.
+//! System endpoints: `/_ping`, `/version`, `/info`, `/system/df` and `/plugins`.
 
 mod df;
 mod info;
@@ -17,7 +17,7 @@ use crate::error::Result;
 use crate::query::{BOOL_VALUES, Query};
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
 
-/// The calls of this module.
+/// Returns the system routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/_ping", get(ping))
@@ -27,7 +27,7 @@ pub fn routes() -> Router<Api> {
         .route("/plugins", get(plugins))
 }
 
-/// The version of the builder that clients are to speak with: BuildKit's. Those that cannot use the classic one.
+/// Builder version advertised to clients (BuildKit). Clients without BuildKit support use the classic builder.
 const BUILDER_VERSION: &str = "2";
 
 async fn ping(State(api): State<Api>) -> Response {
@@ -80,19 +80,19 @@ async fn version(State(api): State<Api>) -> Json<Value> {
     }))
 }
 
-/// There are none: what drives networks, volumes and logs is built in.
+/// Returns an empty list, because network, volume and log drivers are built in.
 async fn plugins(query: Query) -> Result<Json<Value>> {
     query.filters(&["capability", "enabled"])?.validate(&[("enabled", BOOL_VALUES)])?;
     Ok(Json(json!([])))
 }
 
-/// The node's part in a cluster; that of a node in none while the daemon does not say.
+/// Returns the node's cluster membership, or the inactive state if the daemon does not respond.
 async fn membership(api: &Api) -> InfoResponse {
     let result = api.client().node().info(InfoRequest {}).await;
     result.map(tonic::Response::into_inner).unwrap_or_default()
 }
 
-/// In Docker's words.
+/// Returns Docker's name for the local node state.
 fn state_name(membership: &InfoResponse) -> &'static str {
     match membership.state() {
         LocalState::Inactive => "inactive",
@@ -103,7 +103,7 @@ fn state_name(membership: &InfoResponse) -> &'static str {
     }
 }
 
-/// Whether it can be asked for the cluster's objects, be there a leader or not.
+/// Returns whether this node serves the control API, regardless of whether the cluster has a leader.
 fn is_manager(membership: &InfoResponse) -> bool {
     membership.state() == LocalState::InCluster && membership.role() == NodeRole::Manager
 }

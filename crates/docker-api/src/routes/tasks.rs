@@ -1,4 +1,4 @@
-//! `/tasks`: what runs for services, and what ran.
+//! `/tasks`: current and past service tasks.
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Json, Response};
@@ -22,7 +22,7 @@ use crate::version::Version;
 const FILTERS: &[&str] =
     &["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
 
-/// The calls of this module.
+/// Returns the `/tasks` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/tasks", get(list))
@@ -51,7 +51,7 @@ fn list_request(filters: &Filters) -> Result<ListTasksRequest> {
     let state = |name: &String| {
         let state = parse_state(&name.to_ascii_lowercase());
         let state = state.ok_or_else(|| {
-            Error::invalid(format!("invalid desired-state filter '{name}': want a task's state"))
+            Error::invalid(format!("invalid desired-state filter '{name}': expected a task state"))
         });
         state.map(i32::from)
     };

@@ -1,4 +1,4 @@
-//! `/volumes`: those of this node.
+//! `/volumes`: volumes on this node.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{BOOL_VALUES, Filters, Query, is_true};
 
-/// The calls of this module.
+/// Returns the `/volumes` routes.
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/volumes", get(list))
@@ -26,7 +26,7 @@ pub fn routes() -> Router<Api> {
         .route("/volumes/{name}", get(inspect).delete(remove))
 }
 
-/// The volumes of this node.
+/// Lists the volumes on this node.
 pub async fn list_volumes(api: &Api) -> Result<Vec<Volume>> {
     let response = api.client().volumes().list_volumes(ListVolumesRequest {}).await?;
     let mut volumes = response.into_inner().volumes;
@@ -76,7 +76,7 @@ fn parse_request(mut body: Fields) -> Result<CreateVolumeRequest> {
     Ok(CreateVolumeRequest { name, labels, options })
 }
 
-/// 64 hexadecimal digits, by which Docker's clients know a name that nobody chose.
+/// Generates a name of 64 hex digits, which Docker clients recognize as an anonymous volume.
 fn anonymous_name() -> String {
     rand::random::<[u128; 2]>().map(|half| format!("{half:032x}")).concat()
 }
@@ -97,7 +97,7 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A volume that a container has is a conflict to Docker.
+/// Maps "volume in use" to 409, as Docker does.
 fn to_api_error(status: Status) -> Error {
     if status.code() == Code::FailedPrecondition {
         Error::new(StatusCode::CONFLICT, status.message())
@@ -106,14 +106,14 @@ fn to_api_error(status: Status) -> Error {
     }
 }
 
-/// Volumes that no container has. Those that somebody named only go if all are asked for.
+/// Removes unused volumes. Named volumes are removed only with the `all` filter.
 async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["all", "label", "label!"])?;
     let (mut removed, mut reclaimed) = (Vec::new(), 0_u64);
     for volume in
         list_volumes(&api).await?.into_iter().filter(|volume| should_prune(volume, &filters))
     {
-        // One that cannot be measured counts for nothing.
+        // Count the size as 0 if it cannot be measured.
         let size = api.engine().volumes().size(&volume.name).await.unwrap_or_default();
         let request = RemoveVolumeRequest { name: volume.name.clone(), force: false };
         match api.client().volumes().remove_volume(request).await {
@@ -121,7 +121,7 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
                 removed.push(volume.name);
                 reclaimed = reclaimed.saturating_add(size);
             }
-            // A container has it, or it was removed meanwhile.
+            // The volume is in use or was removed concurrently.
             Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::NotFound) => {}
             Err(status) => return Err(status.into()),
         }

@@ -1,4 +1,4 @@
-//! What a service's containers are made from.
+//! Parses the `ContainerSpec` of a service.
 
 use base64::Engine;
 use swarm_api::app_armor_options::Mode as AppArmorMode;
@@ -89,16 +89,16 @@ fn seccomp(mut options: Fields) -> Result<SeccompOptions> {
     let mode = options.one_of("Mode", &modes)?.into();
     let profile = options.string("Profile")?;
     let invalid =
-        |_| Error::invalid(format!("invalid {}: want base 64", options.field_path("Profile")));
+        |_| Error::invalid(format!("invalid {}: expected base64", options.field_path("Profile")));
     let profile = base64::engine::general_purpose::STANDARD.decode(profile).map_err(invalid)?;
     let profile = String::from_utf8(profile).map_err(|_| {
-        Error::invalid(format!("invalid {}: want JSON", options.field_path("Profile")))
+        Error::invalid(format!("invalid {}: expected JSON", options.field_path("Profile")))
     })?;
     Ok(SeccompOptions { mode, profile })
 }
 
 fn app_armor(mut options: Fields) -> Result<AppArmorOptions> {
-    // The last one is this cluster's own: a profile that the nodes have.
+    // `profile` is an extension that selects a profile installed on the nodes.
     let modes = [
         ("default", AppArmorMode::Default),
         ("disabled", AppArmorMode::Disabled),
@@ -108,7 +108,7 @@ fn app_armor(mut options: Fields) -> Result<AppArmorOptions> {
     Ok(AppArmorOptions { mode, profile: options.string("Profile")? })
 }
 
-/// Docker takes a time of 0 for none given.
+/// Parses a health check. As in Docker, a zero duration means unset.
 fn health(mut config: Fields) -> Result<HealthConfig> {
     let mut time = |key: &str| {
         let time = config.duration(key)?.filter(|time| !time.is_zero());
@@ -143,7 +143,7 @@ fn secret(mut reference: Fields) -> Result<SecretReference> {
 }
 
 fn config(mut reference: Fields) -> Result<ConfigReference> {
-    // It is for credential specs, which only Windows has.
+    // Runtime targets are used for credential specs, which are Windows-only.
     if reference.has("Runtime") {
         return Err(Error::unsupported(&reference.field_path("Runtime")));
     }

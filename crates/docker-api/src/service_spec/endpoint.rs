@@ -1,4 +1,4 @@
-//! How a service is reached.
+//! Parses the `EndpointSpec` of a service.
 
 use swarm_api::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 
@@ -21,7 +21,7 @@ pub(super) fn endpoint(mut spec: Fields) -> Result<EndpointSpec> {
 
 fn port(mut config: Fields) -> Result<PortConfig> {
     let protocols = [("tcp", Protocol::Tcp), ("udp", Protocol::Udp), ("sctp", Protocol::Sctp)];
-    // The last one is this cluster's own: on nodes that have a task.
+    // `local` is an extension that publishes the port only on nodes that run a task.
     let modes = [
         ("ingress", (PublishMode::Ingress, false)),
         ("host", (PublishMode::Host, false)),

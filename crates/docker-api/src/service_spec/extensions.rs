@@ -1,5 +1,5 @@
-//! What services of this cluster have and Docker's API does not know. Clients that show a spec and send it back as they
-//! understand it leave these fields out without meaning it: see [`keep`].
+//! Service spec fields that extend the Docker API. Clients that read a spec and send it back unintentionally drop these
+//! fields; see [`preserve`].
 
 use swarm_api::time::to_proto;
 use swarm_api::{
@@ -11,7 +11,7 @@ use swarm_api::{
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-/// Takes over what `spec` says of the service as a whole.
+/// Parses the service-level extension fields of `spec`.
 pub(super) fn parse(spec: &mut Fields, service: &mut ServiceSpec) -> Result<()> {
     service.schedule = spec.optional_object("Schedule")?.map(schedule).transpose()?;
     service.autoscale = spec.optional_object("Autoscale")?.map(autoscale).transpose()?;
@@ -56,7 +56,7 @@ fn dependency(mut dependency: Fields) -> Result<Dependency> {
     })
 }
 
-/// Takes over what `spec` says of connections.
+/// Parses the load balancing and idle timeout extensions of an endpoint spec.
 pub(super) fn endpoint(spec: &mut Fields, endpoint: &mut EndpointSpec) -> Result<()> {
     let policies = [
         ("round-robin", LbPolicy::RoundRobin),
@@ -68,7 +68,7 @@ pub(super) fn endpoint(spec: &mut Fields, endpoint: &mut EndpointSpec) -> Result
     Ok(())
 }
 
-/// Whose users a container is to have.
+/// Parses the user namespace mode.
 pub(super) fn userns(spec: &mut Fields) -> Result<Userns> {
     match spec.string("UsernsMode")?.as_str() {
         "" => Ok(Userns::Default),
@@ -76,7 +76,7 @@ pub(super) fn userns(spec: &mut Fields) -> Result<Userns> {
     }
 }
 
-/// What a container is to get that mounts Docker's API.
+/// Parses the access mode for a mounted Docker API socket.
 pub(super) fn docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
     match spec.string("DockerSocket")?.as_str() {
         "" => Ok(DockerSocket::Default),
@@ -84,7 +84,7 @@ pub(super) fn docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
     }
 }
 
-/// What a container is to have of its node.
+/// Parses the container's host access settings.
 pub(super) fn host_access(mut access: Fields) -> Result<HostAccess> {
     let devices = access.strings("Devices")?;
     let device =
@@ -97,8 +97,8 @@ pub(super) fn host_access(mut access: Fields) -> Result<HostAccess> {
     })
 }
 
-/// Gives `spec`, which is to replace `stored`, what `stored` has of these and `spec` leaves out. So it outlives a change by a
-/// client that does not know of it.
+/// Copies the extension fields that `spec` omits from `stored`, so that they survive an update by a client that does not
+/// support them.
 pub fn preserve(spec: &mut ServiceSpec, stored: &ServiceSpec) {
     spec.schedule = spec.schedule.take().or_else(|| stored.schedule.clone());
     spec.autoscale = spec.autoscale.or(stored.autoscale);
@@ -131,7 +131,7 @@ fn preserve_container(container: &mut ContainerSpec, stored: &ContainerSpec) {
         container.docker_socket = stored.docker_socket;
     }
     container.host_access = container.host_access.take().or_else(|| stored.host_access.clone());
-    // Its mode is shown in a word that clients send back, and the profile's name is not.
+    // Clients send the AppArmor mode back, but drop the profile name.
     let apparmor = |spec: &ContainerSpec| spec.privileges.as_ref()?.apparmor.clone();
     if let Some(stored) = apparmor(stored)
         && let Some(options) = container.privileges.as_mut().and_then(|p| p.apparmor.as_mut())
@@ -150,7 +150,7 @@ fn preserve_endpoint(endpoint: &mut EndpointSpec, stored: &EndpointSpec) {
         endpoint.idle_timeout = endpoint.idle_timeout.or(stored.idle_timeout);
     }
     let key = |port: &PortConfig| (port.protocol, port.target, port.published, port.mode);
-    // Several may differ in their address only: each is given to one port.
+    // Ports may differ only in their host IP, so match each stored port at most once.
     let mut unmatched: Vec<&PortConfig> = stored.ports.iter().collect();
     for port in endpoint.ports.iter_mut().filter(|port| port.host_ip.is_empty() && !port.proxy) {
         let Some(index) = unmatched.iter().position(|stored| key(stored) == key(port)) else {

@@ -1,4 +1,4 @@
-//! What is mounted into a service's containers.
+//! Parses the mounts of a service.
 
 use swarm_api::Mount;
 use swarm_api::mount::Type;
@@ -24,7 +24,7 @@ pub fn mount(mut spec: Fields) -> Result<Mount> {
         read_only: spec.flag("ReadOnly")?,
         ..Mount::default()
     };
-    // It says how far hosts with a virtual machine in between may lag; Docker on Linux does nothing about it either.
+    // Consistency applies only to VM-based hosts. Docker on Linux ignores it too.
     let consistencies = ["", "default", "consistent", "cached", "delegated"].map(|name| (name, ()));
     spec.one_of("Consistency", &consistencies)?;
     bind(&mut spec.object("BindOptions")?, &mut mount)?;
@@ -56,7 +56,7 @@ fn volume(options: &mut Fields, mount: &mut Mount) -> Result<()> {
 fn tmpfs(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.tmpfs_size_bytes = options.number("SizeBytes")?.unwrap_or(0);
     mount.tmpfs_mode = options.number("Mode")?.unwrap_or(0);
-    // Pairs, or single words.
+    // Each option is a key-value pair or a single flag.
     mount.tmpfs_options =
         options.string_lists("Options")?.iter().map(|parts| parts.join("=")).collect();
     Ok(())

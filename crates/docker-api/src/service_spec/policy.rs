@@ -1,4 +1,4 @@
-//! How tasks are replaced: after their end, and when their service changes.
+//! Parses the restart, update and rollback policies of a service.
 
 use swarm_api::time::to_proto;
 use swarm_api::{FailureAction, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder};
@@ -27,13 +27,13 @@ pub(super) fn update(mut config: Fields) -> Result<UpdateConfig> {
         ("rollback", FailureAction::FailureRollback),
     ];
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
-    #[expect(clippy::cast_possible_truncation, reason = "a ratio needs no more than 32 bits")]
+    #[expect(clippy::cast_possible_truncation, reason = "f32 precision is sufficient for a ratio")]
     let max_failure_ratio = config.decimal("MaxFailureRatio")? as f32;
     Ok(UpdateConfig {
         parallelism: config.number("Parallelism")?.unwrap_or(0),
         delay: config.duration("Delay")?.map(to_proto),
         failure_action: config.one_of("FailureAction", &actions)?.into(),
-        // Docker takes none for its default.
+        // As in Docker, zero selects the default.
         monitor: config.duration("Monitor")?.filter(|monitor| !monitor.is_zero()).map(to_proto),
         max_failure_ratio,
         order: config.one_of("Order", &orders)?.into(),

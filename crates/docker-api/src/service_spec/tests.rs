@@ -8,7 +8,7 @@ fn parse_spec(spec: &Value) -> Result<ServiceSpec> {
     parse(Fields::parse(spec.to_string().as_bytes())?)
 }
 
-/// What `docker service create` with nearly every flag sends.
+/// Returns the spec that `docker service create` sends with nearly every flag set.
 fn full() -> Value {
     serde_json::from_str(include_str!("full.json")).unwrap()
 }
@@ -16,7 +16,7 @@ fn full() -> Value {
 #[test]
 fn full_spec_round_trips() {
     assert_eq!(spec::service(&parse_spec(&full()).unwrap()), full());
-    // Also what this cluster alone has.
+    // Extension fields round-trip too.
     let mut extended = full();
     extended["Schedule"] = json!({"Cron": "0 1 * * *", "Concurrency": "replace", "History": 3});
     extended["Autoscale"] = json!({"Min": 1, "Max": 3, "CPUPercent": 70, "Cooldown": 9});
@@ -84,7 +84,7 @@ fn update_preserves_omitted_extension_fields() {
     let mut spec = parse_spec(&full()).unwrap();
     preserve_extensions(&mut spec, &stored);
     assert_eq!(spec, stored);
-    // A port that was not there before is nobody's.
+    // A new port does not inherit a host IP.
     spec = parse_spec(&full()).unwrap();
     spec.endpoint.as_mut().unwrap().ports[0].published = 8081;
     preserve_extensions(&mut spec, &stored);

@@ -1,4 +1,4 @@
-//! What is in a network, on all nodes: its nodes, services and tasks, and what nodes found of the ways between them.
+//! Cluster-wide view of a network: attached nodes, services and tasks, and the probe results for paths between nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,19 @@ use super::{container_id, ipv6_address};
 use crate::time::rfc3339;
 use crate::{ObjectBuilder, list};
 
-/// All that is in the network.
+/// Cluster objects that may be attached to a network.
 pub struct Members<'a> {
-    /// All nodes.
+    /// All nodes in the cluster.
     pub nodes: &'a [Node],
-    /// All services.
+    /// All services in the cluster.
     pub services: &'a [Service],
-    /// All tasks.
+    /// All tasks in the cluster.
     pub tasks: &'a [Task],
-    /// What nodes found last.
+    /// Most recent probe results reported by the nodes.
     pub diagnoses: &'a [NetworkDiagnosis],
 }
 
-/// `network inspect --verbose`: with the nodes and services in it.
+/// Converts a network to the `network inspect --verbose` format, which includes attached nodes and services.
 pub fn verbose(network: &Network, members: &Members<'_>) -> Value {
     let mut object = super::network(network);
     if let Value::Object(fields) = &mut object {
@@ -36,7 +36,7 @@ pub fn verbose(network: &Network, members: &Members<'_>) -> Value {
     object
 }
 
-/// The nodes that are in the network.
+/// Returns the nodes attached to the network.
 pub fn peers(network: &Network, nodes: &[Node]) -> Value {
     let mut peers = Vec::new();
     for node in nodes {
@@ -57,7 +57,7 @@ pub fn peers(network: &Network, nodes: &[Node]) -> Value {
     peers.into()
 }
 
-/// What the nodes found when they tried their ways to one another.
+/// Returns the probe results for the paths between nodes.
 fn paths(network: &Network, members: &Members<'_>) -> Value {
     let host = |id: &str| {
         let node = members.nodes.iter().find(|n| n.id == id);
@@ -99,8 +99,8 @@ fn tunnel(tunnel: &TunnelState) -> Value {
         .build()
 }
 
-/// What the underlays of the network's nodes leave for containers. A route that carries less than the link it leaves by is
-/// the node's own knowledge, and not in it.
+/// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a smaller MTU than their
+/// interface are not considered, because only the node has that information.
 fn mtu(network: &Network, nodes: &[Node]) -> Value {
     let requested = network.spec.as_ref().map(|s| &s.driver_opts);
     let requested =
@@ -151,7 +151,7 @@ fn services(network: &Network, members: &Members<'_>) -> Value {
             .set("VIP", vip)
             .opt("VIP6", ipv6_address(network, vip))
             .set("Ports", list(ports, port))
-            // Docker's number of the address in the kernel's load balancer, which ours has none of.
+            // Docker's index in the kernel load balancer. There is no equivalent here.
             .set("LocalLBIndex", 0)
             .set("Tasks", tasks)
             .build();

@@ -1,4 +1,4 @@
-//! What a service's containers are, as JSON.
+//! Container spec JSON.
 
 use serde_json::{Value, json};
 use swarm_api::{
@@ -52,7 +52,7 @@ pub(super) fn container(c: &ContainerSpec) -> Value {
         .build()
 }
 
-/// What a container has of its node, which Docker's services cannot have.
+/// Converts the host access settings, an extension that Docker services do not support.
 fn host_access(access: &HostAccess) -> Value {
     let devices: Vec<String> =
         access.devices.iter().map(swarm_api::host_access::format_device).collect();
@@ -64,12 +64,12 @@ fn host_access(access: &HostAccess) -> Value {
         .build()
 }
 
-/// The word for whose users a container has, if that is said.
+/// Returns the name of the user namespace mode, or `None` for the default.
 pub fn userns_mode(userns: Userns) -> Option<&'static str> {
     (userns != Userns::Default).then(|| userns::as_str(userns))
 }
 
-/// The word for what a container gets that mounts Docker's API, if that is said.
+/// Returns the name of the access mode for a mounted Docker socket, or `None` for the default.
 fn docker_access(access: DockerSocket) -> Option<&'static str> {
     (access != DockerSocket::Default).then(|| docker_socket::as_str(access))
 }
@@ -82,7 +82,7 @@ fn dns(dns: &DnsConfig) -> Value {
         .build()
 }
 
-/// Docker writes every key of it.
+/// Converts the privileges. Docker always includes every field.
 fn privileges(p: &Privileges) -> Value {
     let selinux = p
         .selinux_disabled
@@ -165,7 +165,7 @@ fn mount_json(m: &Mount) -> Value {
         .build()
 }
 
-/// Docker's clients send the driver along with every other option, be it empty.
+/// Converts the volume options. Docker clients include `DriverConfig`, even if empty, whenever any option is set.
 fn volume(m: &Mount) -> Option<Value> {
     let driver = ObjectBuilder::default()
         .opt("Name", m.volume_driver.as_str())
@@ -178,7 +178,7 @@ fn volume(m: &Mount) -> Option<Value> {
     (!is_plain).then(|| options.set("DriverConfig", driver).build())
 }
 
-/// Pairs, or single words.
+/// Converts tmpfs options to `[key, value]` or `[key]` arrays.
 fn tmpfs_options(options: &[String]) -> Value {
     let split_option = |option: &String| option.splitn(2, '=').map(Value::from).collect::<Vec<_>>();
     list(options, |option| split_option(option).into())

@@ -33,14 +33,16 @@ fn parses_both_env_and_label_forms() {
 #[test]
 fn parses_copy_sources_target_and_flags() {
     let text = "COPY --from=x --chown=1:2 --link --exclude=*.md --exclude=b a b /c/";
-    let Ok(Instruction::Copy(copy)) = parse_line(text) else { panic!("no copy") };
+    let Ok(Instruction::Copy(copy)) = parse_line(text) else { panic!("expected COPY") };
     assert_eq!((copy.from.as_deref(), copy.chown.as_deref()), (Some("x"), Some("1:2")));
     assert!(copy.link && !copy.parents);
     assert_eq!((copy.exclude.len(), copy.sources.len(), copy.target.as_str()), (2, 2, "/c/"));
-    let Ok(Instruction::Add(add)) = parse_line("ADD <<A b /c\nx\nA") else { panic!("no add") };
+    let Ok(Instruction::Add(add)) = parse_line("ADD <<A b /c\nx\nA") else {
+        panic!("expected ADD")
+    };
     assert!(matches!(&add.sources[0], Source::Heredoc(heredoc) if heredoc.content == "x\n"));
     let Ok(Instruction::Add(add)) = parse_line("ADD --keep-git-dir git://a /b") else {
-        panic!("no add")
+        panic!("expected ADD")
     };
     assert!(add.keep_git_dir && parse_line("COPY --keep-git-dir a b").is_err());
     assert!(parse_line("COPY a").unwrap_err().contains("at least two"));
@@ -51,7 +53,9 @@ fn parses_copy_sources_target_and_flags() {
 #[test]
 fn parses_healthcheck_durations_and_command() {
     let text = "HEALTHCHECK --interval=1m30s --timeout=500ms --retries=2 CMD curl x";
-    let Ok(Instruction::Healthcheck(Some(check))) = parse_line(text) else { panic!("no check") };
+    let Ok(Instruction::Healthcheck(Some(check))) = parse_line(text) else {
+        panic!("expected HEALTHCHECK")
+    };
     assert_eq!(check.interval, Some(Duration::from_secs(90)));
     assert_eq!((check.timeout, check.retries), (Some(Duration::from_millis(500)), Some(2)));
     assert_eq!(check.command, Command::Shell("curl x".into()));
@@ -62,10 +66,10 @@ fn parses_healthcheck_durations_and_command() {
 #[test]
 fn parses_run_mounts_and_heredocs() {
     let text = "RUN --mount=type=cache,target=/c --mount=type=tmpfs,target=/t --network=none a";
-    let Ok(Instruction::Run(run)) = parse_line(text) else { panic!("no run") };
+    let Ok(Instruction::Run(run)) = parse_line(text) else { panic!("expected RUN") };
     assert_eq!((run.mounts.len(), run.network.as_deref()), (2, Some("none")));
     assert_eq!(run.command, Command::Shell("a".into()));
-    let Ok(Instruction::Run(run)) = parse_line("RUN <<E\na\nE") else { panic!("no run") };
+    let Ok(Instruction::Run(run)) = parse_line("RUN <<E\na\nE") else { panic!("expected RUN") };
     assert_eq!(run.heredocs[0].content, "a\n");
     assert!(parse_line("RUN --device=x a").unwrap_err().contains("--device"));
 }
@@ -78,9 +82,9 @@ fn rejects_invalid_instructions() {
         ("ONBUILD FROM a", "isn't allowed as an ONBUILD trigger"),
         ("ONBUILD ONBUILD RUN a", "chaining"),
         ("WORKDIR", "at least one argument"),
-        ("USER --x a", "unknown flag of USER: --x"),
+        ("USER --x a", "unknown flag for USER: --x"),
         ("HEALTHCHECK curl", "unknown type"),
-        ("CMD [\"a\", 1]", "texts only, not 1"),
+        ("CMD [\"a\", 1]", "only strings, not 1"),
         ("COPY --chown=1 --chown=2 a b", "duplicate flag: --chown"),
     ] {
         let error = parse_line(text).unwrap_err();

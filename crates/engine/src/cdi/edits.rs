@@ -1,5 +1,5 @@
-//! What a file says of its devices, and what that changes of a container. What would have an effect and is not built is refused
-//! by name. Pure.
+//! CDI spec format and the container edits derived from it. Unsupported fields that would affect the container are
+//! rejected with an error that names the field.
 
 use std::path::PathBuf;
 
@@ -9,23 +9,23 @@ use serde_json::Value;
 use crate::plan::{Devices, Hook, Plan, PlanMount};
 use crate::spec::{Device, DeviceFile, Propagation};
 
-/// Programs that the engine runs while it makes a container. Others would have to run later.
+/// Supported hooks. The engine runs hooks only while it sets up a container, so later hooks are not supported.
 const SUPPORTED_HOOKS: [&str; 4] =
     ["prestart", "createRuntime", "createContainer", "startContainer"];
 
-/// The content of a file.
+/// Contents of a CDI spec file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct CdiSpec {
     cdi_version: String,
-    /// `vendor.com/class`
+    /// Device kind, as `vendor.com/class`.
     kind: String,
     #[serde(default)]
     devices: Vec<CdiDevice>,
-    /// For whoever uses any of the devices.
+    /// Edits applied if any device in the file is used.
     #[serde(default)]
     container_edits: ContainerEdits,
-    /// Notes, which change nothing.
+    /// Annotations are accepted and ignored.
     #[serde(default, rename = "annotations")]
     _annotations: Value,
 }
@@ -85,13 +85,13 @@ struct CdiHook {
     hook: Hook,
 }
 
-/// What a container has besides its specification.
+/// Additions to a container that its CDI devices require.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Edits {
     pub env: Vec<String>,
     pub devices: Vec<Device>,
     pub mounts: Vec<PlanMount>,
-    /// With the moments at which they run.
+    /// Pairs of lifecycle stage and hook.
     pub hooks: Vec<(String, Hook)>,
     pub groups: Vec<u32>,
 }
@@ -102,11 +102,11 @@ impl CdiSpec {
         let version = &spec.cdi_version;
         match version.trim_start_matches('v').split('.').next() {
             Some("0" | "1") => Ok(spec),
-            _ => Err(format!("cdiVersion {version} is not supported: want 0.x or 1.x")),
+            _ => Err(format!("cdiVersion {version} is not supported: expected 0.x or 1.x")),
         }
     }
 
-    /// Names of its devices, as people ask for them.
+    /// Returns the qualified names of the devices in this spec.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.devices.iter().map(|device| format!("{}={}", self.kind, device.name))
     }
@@ -122,7 +122,8 @@ impl CdiSpec {
 
 impl Edits {
     pub(super) fn add(&mut self, edits: &ContainerEdits) -> Result<(), String> {
-        let unsupported = |feature: &str| Err(format!("{feature} of CDI devices is not supported"));
+        let unsupported =
+            |feature: &str| Err(format!("{feature} is not supported for CDI devices"));
         if !edits.intel_rdt.is_null() {
             return unsupported("intelRdt");
         }
@@ -131,7 +132,7 @@ impl Edits {
         }
         for CdiHook { hook_name, hook } in &edits.hooks {
             if !SUPPORTED_HOOKS.contains(&hook_name.as_str()) {
-                return unsupported(&format!("the hook {hook_name}"));
+                return unsupported(&format!("hook {hook_name}"));
             }
             self.hooks.push((hook_name.clone(), hook.clone()));
         }
@@ -146,7 +147,7 @@ impl Edits {
         Ok(())
     }
 
-    /// Changes a plan. What is at the same place in it gives way.
+    /// Applies the edits to `plan`, replacing variables, devices and mounts with the same name or target.
     pub fn apply(&self, plan: &mut Plan) {
         let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
         for entry in &self.env {
@@ -171,13 +172,13 @@ impl DeviceNode {
     fn device(&self) -> Result<Device, String> {
         let path = self.path.display();
         if !self.path.starts_with("/dev") {
-            return Err(format!("device {path} must be below /dev"));
+            return Err(format!("device {path} must be under /dev"));
         }
         let kind = match self.r#type.as_deref() {
             None | Some("") => None,
             Some("c" | "u") => Some('c'),
             Some("b") => Some('b'),
-            Some(other) => return Err(format!("device {path} has the unknown type {other}")),
+            Some(other) => return Err(format!("device {path} has unknown type {other}")),
         };
         let access = self.permissions.clone().filter(|letters| !letters.is_empty());
         let device = Device {
@@ -195,7 +196,7 @@ impl DeviceNode {
         };
         match crate::profile::device::resolve_node(&device) {
             Some(_) => Ok(device),
-            None => Err(format!("{} is no device of this node", device.source.display())),
+            None => Err(format!("{} is not a device on this node", device.source.display())),
         }
     }
 }
@@ -205,10 +206,10 @@ impl Mount {
         let (source, target) = (self.host_path.clone(), self.container_path.clone());
         let unsupported = |feature: &str| {
             let target = target.display();
-            Err(format!("{feature} of the CDI mount {target} is not supported"))
+            Err(format!("{feature} is not supported for CDI mount {target}"))
         };
         if !matches!(self.r#type.as_str(), "" | "bind" | "none") {
-            return unsupported(&format!("the type {}", self.r#type));
+            return unsupported(&format!("type {}", self.r#type));
         }
         let (mut flags, mut read_only, mut recursive) = (0, false, false);
         for option in &self.options {
@@ -219,7 +220,7 @@ impl Mount {
                 "nodev" => flags |= libc::MOUNT_ATTR_NODEV,
                 "noexec" => flags |= libc::MOUNT_ATTR_NOEXEC,
                 "rw" | "bind" | "private" | "rprivate" => {}
-                other => return unsupported(&format!("the option {other}")),
+                other => return unsupported(&format!("option {other}")),
             }
         }
         if !source.exists() {

@@ -1,12 +1,13 @@
-//! Reads a YAML document as JSON. Aliases are refused: descriptions of devices have none, and they could make a small file large.
+//! Parses a YAML document into a JSON value. Aliases are rejected because CDI specs do not use them and they allow a
+//! small file to expand enormously.
 
 use granit_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Number, Value};
 
-/// Deeper nesting is a mistake: a description has six levels.
+/// Maximum nesting depth. A CDI spec has six levels.
 const MAX_DEPTH: usize = 32;
 
-/// A list or map whose end has not come yet.
+/// A sequence or mapping that is still being parsed.
 enum Collection {
     List(Vec<Value>),
     Map(Map<String, Value>, Option<String>),
@@ -38,12 +39,14 @@ pub fn parse(text: &str) -> Result<Value, String> {
             _ => None,
         };
         if stack.len() > MAX_DEPTH {
-            return Err(format!("nested deeper than {MAX_DEPTH} levels"));
+            return Err(format!("nesting exceeds the maximum depth of {MAX_DEPTH}"));
         }
         match (value, stack.last_mut()) {
             (None, _) => {}
             (Some(value), Some(parent)) => parent.push(value)?,
-            (Some(_), None) if root.is_some() => return Err("more than one document".to_owned()),
+            (Some(_), None) if root.is_some() => {
+                return Err("multiple documents are not supported".to_owned());
+            }
             (value, None) => root = value,
         }
     }
@@ -57,14 +60,14 @@ impl Collection {
             Self::Map(entries, key) => match (key.take(), value) {
                 (Some(name), value) => drop(entries.insert(name, value)),
                 (None, Value::String(name)) => *key = Some(name),
-                (None, other) => return Err(format!("a key must be text, not {other}")),
+                (None, other) => return Err(format!("invalid key {other}: expected a string")),
             },
         }
         Ok(())
     }
 }
 
-/// Only a plain word can be something else than text.
+/// Converts a scalar. Only plain (unquoted) scalars can have a type other than string.
 fn scalar(text: &str, is_plain: bool) -> Value {
     let number = || {
         let octal = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));

@@ -1,7 +1,8 @@
-//! Restricts the devices of a cgroup.
+//! Device access control for cgroups.
 //!
-//! Version 1 has a list of rules. On version 2, the kernel runs a BPF program at each use of a device, which is assembled here
-//! from the same rules. libcontainer could do this too, but would need libbpf and libelf.
+//! cgroup v1 uses a list of rules. On cgroup v2, the kernel runs a BPF filter on each device access, and this module
+//! assembles the filter from the same rules. The libcontainer implementation is not used because it requires libbpf and
+//! libelf.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,15 +18,15 @@ use crate::profile::device::Rule;
 #[repr(C)]
 struct Instruction {
     code: u8,
-    /// The destination is in the lower half, and the source in the upper one.
+    /// Destination register in the low nibble, source register in the high nibble.
     registers: u8,
     offset: i16,
     immediate: u32,
 }
 
-/// The register that points to the kernel's description of the access, which has three numbers.
+/// Register that points to the kernel's access context, which has three 32-bit fields.
 const CONTEXT: u8 = 1;
-/// The register with the result.
+/// Register that holds the return value.
 const RESULT: u8 = 0;
 const ACCESS: u8 = 2;
 const KIND: u8 = 3;
@@ -33,7 +34,7 @@ const MAJOR: u8 = 4;
 const MINOR: u8 = 5;
 const SCRATCH: u8 = 6;
 
-// Operation codes of <linux/bpf.h>, on 32 bits where there is a choice.
+// Opcodes from <linux/bpf.h>, using the 32-bit variants where available.
 const LOAD: u8 = 0x61;
 const MOVE: u8 = 0xbc;
 const SET: u8 = 0xb4;
@@ -46,15 +47,15 @@ const BPF_PROG_LOAD: libc::c_long = 5;
 const BPF_PROG_ATTACH: libc::c_long = 8;
 const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
 const BPF_CGROUP_DEVICE: u32 = 6;
-/// The programs of the groups above are run as well.
+/// Also run the filters attached to ancestor cgroups.
 const BPF_F_ALLOW_MULTI: u32 = 2;
 
-/// The kernel requires a licence. Only programs that call certain kernel functions need the GPL.
+/// The kernel requires a license string. The GPL is needed only to call certain kernel helpers.
 const LICENSE: &std::ffi::CStr = c"MIT";
 
-/// Restricts the processes of this version 2 group to these devices.
+/// Restricts a v2 cgroup to the `allowed` devices.
 pub fn restrict(group: &Path, allowed: &[Rule]) -> io::Result<()> {
-    // Before Linux 5.11, BPF programs count as locked memory. The limit ends with this process, which is short-lived.
+    // Before Linux 5.11, BPF filters count as locked memory. Raising the limit affects only this short-lived process.
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
     let prog_fd = load(&assemble(allowed))?;
     let group = File::open(group)?;
@@ -67,7 +68,7 @@ pub fn restrict(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     bpf(BPF_PROG_ATTACH, &attributes).map(drop)
 }
 
-/// Restricts the processes of this version 1 group to these devices.
+/// Restricts a v1 cgroup to the `allowed` devices.
 pub fn restrict_v1(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     fs::write(group.join("devices.deny"), "a")?;
     allowed.iter().try_for_each(|rule| fs::write(group.join("devices.allow"), format_rule(rule)))
@@ -94,7 +95,7 @@ fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
     insns
 }
 
-/// Ends with yes if the rule holds, else goes on behind it.
+/// Assembles a block that allows the access if `rule` matches, and falls through otherwise.
 fn allow(rule: &Rule) -> Vec<Instruction> {
     let kind = if rule.kind == 'b' { 1 } else { 2 };
     let bit = |letter| match letter {
@@ -134,7 +135,7 @@ const fn load_field(dst: u8, offset: i16) -> Instruction {
     Instruction { code: LOAD, registers: dst | CONTEXT << 4, offset, immediate: 0 }
 }
 
-/// `union bpf_attr` as it is for loading.
+/// `union bpf_attr` layout for `BPF_PROG_LOAD`.
 #[repr(C)]
 struct LoadAttr {
     kind: u32,
@@ -148,7 +149,7 @@ struct LoadAttr {
     flags: u32,
 }
 
-/// `union bpf_attr` as it is for attaching.
+/// `union bpf_attr` layout for `BPF_PROG_ATTACH`.
 #[repr(C)]
 struct AttachAttr {
     target: u32,
@@ -170,13 +171,12 @@ fn load(insns: &[Instruction]) -> io::Result<OwnedFd> {
         flags: 0,
     };
     let raw = bpf(BPF_PROG_LOAD, &attributes)?;
-    // SAFETY: raw is a fresh descriptor nobody else owns.
+    // SAFETY: `raw` is a new file descriptor with no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(raw) })
 }
 
 fn bpf<T>(command: libc::c_long, attributes: &T) -> io::Result<i32> {
-    // SAFETY: the kernel reads as many bytes as it is told, all of them initialised, and copies
-    // what they point to before it returns.
+    // SAFETY: the kernel reads `size_of::<T>()` initialized bytes and copies any referenced data before returning.
     let raw = unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) };
     match i32::try_from(raw) {
         Ok(raw) if raw >= 0 => Ok(raw),
@@ -184,7 +184,7 @@ fn bpf<T>(command: libc::c_long, attributes: &T) -> io::Result<i32> {
     }
 }
 
-/// As the kernel wants it; an open descriptor is never negative.
+/// Returns the file descriptor as the `u32` that the kernel expects. Open descriptors are never negative.
 fn raw_fd(file: &impl AsRawFd) -> u32 {
     file.as_raw_fd().unsigned_abs()
 }
@@ -200,7 +200,7 @@ mod tests {
     const READ: u32 = 2;
     const WRITE: u32 = 4;
 
-    /// Runs the program as the kernel would.
+    /// Interprets the filter and returns whether it allows the access.
     fn is_allowed(insns: &[Instruction], kind: u32, access: u32, device: (u32, u32)) -> bool {
         let fields = [access << 16 | kind, device.0, device.1];
         let mut registers = [0_u32; 11];
@@ -220,7 +220,7 @@ mod tests {
                 }
                 JNE => {}
                 EXIT => return registers[0] == 1,
-                _ => panic!("{code:#x} is no instruction"),
+                _ => panic!("unknown opcode {code:#x}"),
             }
         }
     }
@@ -256,7 +256,7 @@ mod tests {
         match load(&assemble(ALLOWED)) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                println!("skipped: loading programs needs root");
+                println!("skipped: loading BPF filters requires root");
             }
             Err(error) => panic!("{error}"),
         }

@@ -1,4 +1,4 @@
-//! What a container may use, as libcgroups reads it.
+//! Converts container resource limits to the format used by libcgroups.
 
 use serde_json::{Value, json};
 
@@ -9,14 +9,14 @@ use crate::spec::Resources;
 
 /// Length of a CPU scheduling period in microseconds.
 const CPU_PERIOD: u64 = 100_000;
-/// The kernel refuses smaller quotas. In microseconds.
+/// Minimum CPU quota accepted by the kernel, in microseconds.
 const MIN_CPU_QUOTA: u64 = 1_000;
 
-/// The limits of a plan.
+/// Returns the OCI resources object for `plan`.
 pub fn resources(plan: &Plan) -> Value {
     let limits = &plan.resources;
     let mut value = json!({ "devices": devices() });
-    // A limit that the user asked for is always set, so that its failure is reported.
+    // Always set an explicitly requested limit so that a failure to apply it is reported.
     if limits.pids.is_some() || supports_pids_limit(&plan.cgroup) {
         value["pids"] = json!({ "limit": limits.pids.unwrap_or(profile::PIDS_LIMIT) });
     }
@@ -78,7 +78,7 @@ fn memory(limits: &Resources, cgroup: &str) -> Option<Value> {
     (!memory.is_empty()).then_some(Value::Object(memory))
 }
 
-/// The rules for devices of cgroup version 1. On version 2 they become a program, see `cgroup::device`.
+/// Returns the device rules for cgroup v1. On v2, they are compiled to a BPF filter; see `cgroup::device`.
 fn devices() -> Value {
     let deny_all = json!({ "allow": false, "access": "rwm" });
     let allowed = profile::device::ALLOWED.iter().map(|rule| {

@@ -1,4 +1,4 @@
-//! Moves a container's first process into its cgroup, sets the limits, and freezes containers. libcgroups writes the files.
+//! Moves a container's main process into its cgroup, applies limits, and freezes containers, using libcgroups.
 
 use std::fs;
 use std::io;
@@ -32,11 +32,11 @@ pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
     let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
     manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
     apply_limits(plan)?;
-    // On version 1, the device rules are part of the limits.
+    // On cgroup v1, the device rules are applied with the limits.
     if is_unified() { restrict_devices(&plan.cgroup, &rules(&plan.devices)) } else { Ok(()) }
 }
 
-/// Gives a running container the limits of its plan.
+/// Applies the plan's resource limits to a running container.
 pub fn apply_limits(plan: &Plan) -> io::Result<()> {
     let mut resources = resources(plan);
     if let Some(fields) = resources.as_object_mut().filter(|_| is_unified()) {
@@ -50,17 +50,17 @@ pub fn apply_limits(plan: &Plan) -> io::Result<()> {
         freezer_state: None,
     };
     manager(&plan.cgroup)?.apply(&options).map_err(io::Error::other)?;
-    // Version 1 has set devices anew with the other limits. On version 2 they are a program, which is there already.
+    // On cgroup v1, applying limits resets the device rules. On v2, the BPF filter remains attached.
     if is_unified() { Ok(()) } else { restrict_devices(&plan.cgroup, &rules(&plan.devices)) }
 }
 
-/// Suspends all processes of a container, or lets them go on.
+/// Freezes or thaws all processes of a container.
 pub fn freeze(cgroup: &str, is_frozen: bool) -> io::Result<()> {
     let state = if is_frozen { FreezerState::Frozen } else { FreezerState::Thawed };
     manager(cgroup)?.freeze(state).map_err(io::Error::other)
 }
 
-/// Whether the processes of a container are suspended.
+/// Returns whether the container's cgroup is frozen.
 pub fn is_frozen(cgroup: &str) -> bool {
     let relative = cgroup.trim_start_matches('/');
     if is_unified() {

@@ -1,36 +1,36 @@
-//! Enables controllers for the containers' groups in a version 2 hierarchy.
+//! Enables controllers for container cgroups in a cgroup v2 hierarchy.
 //!
-//! All groups above must enable the controllers in `cgroup.subtree_control`, and a group that does this cannot hold processes. If
-//! the daemon itself runs in such a group, because it is the first process of a container or the group was delegated to it, it
-//! moves all of the group's processes into a new group below.
+//! Every ancestor must enable the controllers in `cgroup.subtree_control`, and a cgroup that does so cannot contain
+//! processes. If the daemon runs in such a cgroup, because it is PID 1 of a container or the cgroup was delegated to it,
+//! all processes in that cgroup are moved to a new leaf cgroup.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The controllers that limits of containers need.
+/// Controllers required for container resource limits.
 const REQUIRED_CONTROLLERS: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
-/// The name of the new group for the daemon. No container has this name.
+/// Name of the leaf cgroup for the daemon. It cannot conflict with a container's cgroup.
 const DAEMON_LEAF: &str = "daemon";
-/// Attempts to move all processes of a group, because they may start others meanwhile.
+/// Maximum number of attempts to empty a cgroup, because its processes may keep forking.
 const MAX_MOVE_ATTEMPTS: usize = 100;
 
-/// Why containers cannot have groups below a parent.
+/// Error from preparing the parent cgroup for containers.
 #[derive(Debug, thiserror::Error)]
 pub enum SubtreeError {
-    /// The parent has processes that do not belong to the daemon.
+    /// The cgroup contains processes that do not belong to the daemon.
     #[error(
-        "cgroup {group} has processes of its own, {process} for one, and cannot limit groups \
-         below it: choose another parent for containers"
+        "cannot enable controllers in cgroup {group} because it contains processes ({process}): \
+         choose a different parent cgroup for containers"
     )]
     Occupied { group: String, process: String },
-    /// The hierarchy cannot be changed.
-    #[error("cgroup {group}: {source}")]
+    /// The hierarchy could not be read or modified.
+    #[error("failed to prepare cgroup {group}: {source}")]
     Io { group: String, source: io::Error },
 }
 
-/// Creates the group `parent` below the mount point `root`, and enables the available controllers in all groups on the way. `own`
-/// is the caller's group.
+/// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers in every cgroup along
+/// the path. `current` is the caller's cgroup.
 pub fn prepare(root: &Path, current: &str, parent: &str) -> Result<(), SubtreeError> {
     let current = root.join(current.trim_start_matches('/'));
     let mut group = root.to_owned();
@@ -61,21 +61,21 @@ fn enable_controllers(group: &Path, current: &Path) -> Result<(), SubtreeError> 
     }
     move_to_leaf(group, current)?;
     for name in missing {
-        // Each controller is enabled separately, because one of them may be in use elsewhere. Containers that need a missing one
-        // are refused later.
+        // Enable controllers individually because one may be in use by another hierarchy. Containers that require a
+        // missing controller are rejected later.
         if let Err(error) = fs::write(&control, format!("+{name}")) {
             tracing::debug!(
                 group = %group.display(), controller = name, %error,
-                "could not enable a controller"
+                "failed to enable cgroup controller"
             );
         }
     }
     Ok(())
 }
 
-/// Moves all processes out of a group, so that it can enable controllers.
+/// Moves all processes from a cgroup into a leaf so that the cgroup can enable controllers.
 fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
-    // The root of the hierarchy has no type and may hold processes.
+    // The root cgroup has no `cgroup.type` and may contain processes.
     if !group.join("cgroup.type").exists() {
         return Ok(());
     }
@@ -84,7 +84,7 @@ fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
     for _ in 0..MAX_MOVE_ATTEMPTS {
         let processes = read_fields(&procs).map_err(io_error(group))?;
         let Some(first) = processes.first() else { return Ok(()) };
-        // 0 stands for a process outside this process's pid namespace.
+        // PID 0 denotes a process outside the current PID namespace.
         if group != current || processes.iter().any(|process| process == "0") {
             return Err(occupied(group, first));
         }
@@ -96,13 +96,13 @@ fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
         }
         for process in processes {
             match fs::write(leaf.join("cgroup.procs"), &process) {
-                // The process has ended.
+                // The process has already exited.
                 Err(error) if error.raw_os_error() == Some(libc::ESRCH) => {}
                 other => other.map_err(io_error(&leaf))?,
             }
         }
     }
-    Err(occupied(group, "one that keeps starting others"))
+    Err(occupied(group, "new processes keep appearing"))
 }
 
 fn occupied(group: &Path, process: &str) -> SubtreeError {

@@ -1,4 +1,4 @@
-//! Measures what the processes of a container use. Both versions of cgroups have the same numbers in different files.
+//! Resource usage statistics of a container. cgroup v1 and v2 expose the same values in different files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use super::{PROCS, children, directories, directories_in, mounts};
 
-/// What a container uses at the moment.
+/// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// CPU time since the container's start.
+    /// CPU time since the container started.
     pub cpu: Duration,
     pub cpu_user: Duration,
     pub cpu_system: Duration,
-    /// Bytes of memory, including the page cache.
+    /// Memory usage in bytes, including the page cache.
     pub memory: u64,
-    /// The limit in bytes. `None` if there is no limit.
+    /// Memory limit in bytes, or `None` if unlimited.
     pub memory_limit: Option<u64>,
-    /// The table `memory.stat` with the kernel's names.
+    /// Contents of `memory.stat`, keyed by the kernel's field names.
     pub memory_stats: BTreeMap<String, u64>,
     /// The number of processes and threads.
     pub pids: u64,
@@ -26,16 +26,16 @@ pub struct Usage {
     pub disks: Vec<DiskUsage>,
 }
 
-/// The two numbers that are read most often.
+/// CPU and memory usage, the most frequently sampled values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BasicUsage {
-    /// CPU time since the container's start.
+    /// CPU time since the container started.
     pub cpu: Duration,
-    /// Bytes of memory that the kernel cannot take back at will: without files that were not read lately.
+    /// Working set in bytes: memory usage excluding inactive file pages.
     pub memory: u64,
 }
 
-/// Bytes that went through one block device.
+/// Bytes read from and written to one block device.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     pub major: u64,
@@ -44,7 +44,7 @@ pub struct DiskUsage {
     pub written: u64,
 }
 
-/// What the group uses. All numbers are 0 if the group is gone.
+/// Reads the usage of a cgroup. All values are 0 if the cgroup does not exist.
 pub fn usage(cgroup: &str) -> Usage {
     let group = CgroupDirs(directories(cgroup));
     let (cpu, cpu_user, cpu_system) = group.cpu();
@@ -53,7 +53,7 @@ pub fn usage(cgroup: &str) -> Usage {
         cpu_user,
         cpu_system,
         memory: group.number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0),
-        // In version 1, an extremely large number means that there is no limit.
+        // cgroup v1 reports an unlimited value as a very large number.
         memory_limit: group
             .number(&["memory.max", "memory.limit_in_bytes"])
             .filter(|limit| *limit < 1 << 60),
@@ -64,14 +64,14 @@ pub fn usage(cgroup: &str) -> Usage {
     }
 }
 
-/// Reads the basics of many groups, in their order. Those of a group that is gone are 0.
+/// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
-    // Where many containers run, the table of mounts is longer than all that is read of them.
+    // Read the mount table once. With many containers, it is larger than all their statistics combined.
     let mounts = mounts();
     cgroups.map(|cgroup| CgroupDirs(directories_in(&mounts, cgroup)).basic_usage()).collect()
 }
 
-/// The host's ids of all processes in the group.
+/// Returns the host PIDs of all processes in the cgroup.
 pub fn processes(cgroup: &str) -> Vec<i32> {
     let mut pids = Vec::new();
     let mut pending = directories(cgroup);
@@ -80,13 +80,13 @@ pub fn processes(cgroup: &str) -> Vec<i32> {
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
         pending.extend(children(&directory));
     }
-    // Version 1 has them once in each hierarchy.
+    // cgroup v1 lists each process once per hierarchy.
     pids.sort_unstable();
     pids.dedup();
     pids
 }
 
-/// The directories of a group, of which each file is in one.
+/// A cgroup's directories in all hierarchies. Each control file is in one of them.
 struct CgroupDirs(Vec<PathBuf>);
 
 impl CgroupDirs {
@@ -94,7 +94,7 @@ impl CgroupDirs {
         self.0.iter().find_map(|directory| fs::read_to_string(directory.join(name)).ok())
     }
 
-    /// The number in the first of these files that has one.
+    /// Returns the value of the first file in `names` that contains a number.
     fn number(&self, names: &[&str]) -> Option<u64> {
         names.iter().find_map(|name| self.read(name)?.trim().parse().ok())
     }
@@ -103,7 +103,7 @@ impl CgroupDirs {
         parse_table(&self.read(name).unwrap_or_default())
     }
 
-    /// The first of these lines that the table has.
+    /// Returns the value of the first key in `names` that exists in the file `table`.
     fn entry(&self, table: &str, names: &[&str]) -> Option<u64> {
         let table = self.read(table)?;
         let line = |name: &&str| {
@@ -124,7 +124,7 @@ impl CgroupDirs {
         }
     }
 
-    /// All, of the processes' own, and of the kernel for them.
+    /// Returns the total, user and system CPU time.
     fn cpu(&self) -> (Duration, Duration, Duration) {
         let nanos = |name| self.number(&[name]).map(Duration::from_nanos);
         if let Some(total) = nanos("cpuacct.usage") {
@@ -154,7 +154,7 @@ fn parse_table(text: &str) -> BTreeMap<String, u64> {
     text.lines().filter_map(line).collect()
 }
 
-/// `8:0 rbytes=1 wbytes=2 …`
+/// Parses a cgroup v2 `io.stat` line: `8:0 rbytes=1 wbytes=2 …`.
 fn parse_io_stat(line: &str) -> Option<DiskUsage> {
     let mut fields = line.split(' ');
     let (major, minor) = fields.next()?.split_once(':')?;
@@ -173,7 +173,7 @@ fn parse_io_stat(line: &str) -> Option<DiskUsage> {
     Some(usage)
 }
 
-/// `8:0 Read 1`, `8:0 Write 2` and more of each device, then a total.
+/// Parses cgroup v1 statistics: lines such as `8:0 Read 1` and `8:0 Write 2` for each device, followed by a total.
 fn parse_blkio_stat(text: &str) -> Vec<DiskUsage> {
     let mut by_device: BTreeMap<(u64, u64), DiskUsage> = BTreeMap::new();
     for line in text.lines() {
@@ -218,7 +218,7 @@ mod tests {
         write("memory.current", "5000\n");
         write("memory.stat", "anon 1\ninactive_file 1000\n");
         assert_eq!(read(), BasicUsage { cpu: Duration::from_millis(1500), memory: 4000 });
-        // Version 1 counts groups below this one only in the totals.
+        // cgroup v1 includes descendant cgroups only in the `total_` fields.
         write("cpuacct.usage", "2000000000\n");
         write("memory.stat", "inactive_file 1\ntotal_inactive_file 2000\n");
         assert_eq!(read(), BasicUsage { cpu: Duration::from_secs(2), memory: 3000 });

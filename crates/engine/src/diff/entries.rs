@@ -1,5 +1,5 @@
-//! Writes files into an archive with all that an image can keep of them: owners, links between them, devices, pipes, and the
-//! extended attributes that images may have.
+//! Tar writer that preserves all file metadata an image can store: ownership, hard links, devices, FIFOs and the
+//! permitted extended attributes.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -14,39 +14,39 @@ use tar::{Builder, EntryType, Header};
 
 use crate::inode::Inode;
 
-/// Most bytes of a file's extended attributes, and of one of them: the kernel's limit.
+/// Kernel limit in bytes for the list of extended attribute names and for each value.
 const MAX_XATTR_SIZE: usize = 64 << 10;
-/// Hides what the layers below have in a folder.
+/// Opaque whiteout, which hides a directory's contents in lower layers.
 const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
-/// Says the same in an overlay.
+/// Extended attribute that marks an opaque directory in overlayfs.
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
-/// Attributes by which an overlay refers to files in other layers, which an archive cannot.
+/// Extended attributes with which overlayfs references files in other layers. An archive cannot represent these references.
 const REFERENCE_XATTRS: [&str; 2] = ["trusted.overlay.redirect", "trusted.overlay.metacopy"];
 const CAPABILITY_XATTR: &str = "security.capability";
-/// Number of ids in a user namespace of a container.
+/// Number of IDs in a container's user namespace.
 const USERNS_SIZE: u32 = 1 << 16;
-/// The id that the kernel shows for one that a container does not have.
+/// ID that the kernel reports for IDs that are not mapped in the container.
 const OVERFLOW_ID: u32 = 65534;
 
-/// An archive that is being written.
+/// Writer for a layer archive.
 pub struct LayerWriter<W: Write> {
     tar: Builder<BufWriter<W>>,
-    /// The host's id for the container's root, if the container has users of its own.
+    /// Host ID of the container's root user, if the container has a user namespace.
     userns_base: Option<u32>,
-    /// No file is said to be newer than this, in seconds since 1970.
+    /// Upper bound for modification times, in seconds since the Unix epoch.
     max_mtime: Option<u64>,
-    /// Files with several names, by device and number.
+    /// First archived path of each hard-linked file, keyed by device and inode.
     hard_links: HashMap<(u64, u64), PathBuf>,
 }
 
 impl<W: Write> LayerWriter<W> {
-    /// Begins an archive.
+    /// Creates a writer for a new archive.
     pub fn new(output: W, userns_base: Option<u32>, max_mtime: Option<u64>) -> Self {
         let tar = Builder::new(BufWriter::new(output));
         Self { tar, userns_base, max_mtime, hard_links: HashMap::new() }
     }
 
-    /// Ends the archive.
+    /// Finishes and flushes the archive.
     pub fn finish(self) -> io::Result<()> {
         self.tar.into_inner()?.flush()
     }
@@ -65,14 +65,14 @@ impl<W: Write> LayerWriter<W> {
         } else if meta.is_symlink() {
             self.tar.append_link(&mut self.header(meta), name, inode.link_target()?)
         } else if meta.file_type().is_socket() {
-            // It means nothing without the program that listens on it.
+            // Skip sockets, which are meaningless without their listening process.
             Ok(())
         } else {
             self.tar.append_data(&mut self.header(meta), name, io::empty())
         }
     }
 
-    /// Says that the file of this name in the layers below is removed.
+    /// Adds a whiteout that deletes `name` from the lower layers.
     pub fn add_whiteout(&mut self, name: &Path) -> io::Result<()> {
         let mut whiteout = OsString::from(".wh.");
         whiteout.push(name.file_name().unwrap_or_default());
@@ -92,12 +92,12 @@ impl<W: Write> LayerWriter<W> {
         }
         self.add_attributes(attributes(file)?, name)?;
         header.set_size(meta.len());
-        // A file that is being written has the length that the header tells.
+        // Truncate or pad to the size in the header in case the file is being modified.
         let content = file.take(meta.len()).chain(io::repeat(0)).take(meta.len());
         self.tar.append_data(&mut header, name, content)
     }
 
-    /// Adds an empty file whose name has a meaning.
+    /// Adds an empty marker file.
     fn add_marker(&mut self, name: &Path) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_mode(0);
@@ -108,13 +108,14 @@ impl<W: Write> LayerWriter<W> {
         self.tar.append_data(&mut header, name, io::empty())
     }
 
-    /// Adds those attributes of the next entry that images can have.
+    /// Writes the extended attributes that images support as PAX records for the next entry.
     fn add_attributes(&mut self, xattrs: Vec<(String, Vec<u8>)>, path: &Path) -> io::Result<()> {
         if let Some((name, _)) =
             xattrs.iter().find(|(name, _)| REFERENCE_XATTRS.contains(&name.as_str()))
         {
             let path = path.display();
-            let message = format!("/{path} has no content of its own, but the attribute {name}");
+            let message =
+                format!("/{path} references content in another layer through the attribute {name}");
             return Err(io::Error::other(message));
         }
         let exported = xattrs.into_iter().filter_map(|(name, value)| {
@@ -127,7 +128,7 @@ impl<W: Write> LayerWriter<W> {
         if exported.is_empty() { Ok(()) } else { self.tar.append_pax_extensions(records) }
     }
 
-    /// A header without a length.
+    /// Builds a header with a size of zero.
     fn header(&self, meta: &Metadata) -> Header {
         let mut header = Header::new_gnu();
         header.set_metadata(meta);
@@ -138,21 +139,21 @@ impl<W: Write> LayerWriter<W> {
         header.set_uid(self.container_id(meta.uid()).into());
         header.set_gid(self.container_id(meta.gid()).into());
         if meta.file_type().is_char_device() || meta.file_type().is_block_device() {
-            // Headers of this format have numbers for devices.
+            // GNU headers have device number fields, so this cannot fail.
             let _ = header.set_device_major(major(meta.rdev()));
             let _ = header.set_device_minor(minor(meta.rdev()));
         }
         header
     }
 
-    /// The container's id for one of the host.
+    /// Maps a host UID or GID to the container's ID.
     fn container_id(&self, id: u32) -> u32 {
         let Some(first) = self.userns_base else { return id };
         id.checked_sub(first).filter(|id| *id < USERNS_SIZE).unwrap_or(OVERFLOW_ID)
     }
 }
 
-/// All extended attributes of an open file.
+/// Reads all extended attributes of an open file.
 fn attributes(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut names = vec![0; MAX_XATTR_SIZE];
     let length = match flistxattr(file, &mut names[..]) {
@@ -163,7 +164,7 @@ fn attributes(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
         let mut value = vec![0; MAX_XATTR_SIZE];
         match fgetxattr(file, name, &mut value[..]) {
-            // It was removed meanwhile.
+            // The attribute was removed concurrently.
             Err(Errno::NODATA) => continue,
             result => value.truncate(result?),
         }
@@ -172,8 +173,8 @@ fn attributes(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(xattrs)
 }
 
-/// Capabilities of a file that count in all containers. Those that a container has set count for its own root alone, whose id
-/// follows them (capabilities(7), version 3).
+/// Converts version 3 file capabilities to version 2, which apply in every container. Version 3 includes a root user ID
+/// and applies only to the user namespace that set it (capabilities(7)).
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
     const VERSION: usize = 3;
     if value.len() == 24 && value[VERSION] == 3 {

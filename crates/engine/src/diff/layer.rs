@@ -1,4 +1,4 @@
-//! Writes what a container has changed as the archive of a layer, in which `.wh.NAME` stands for something that was removed.
+//! Exports a container's changes as a layer archive, with `.wh.NAME` whiteouts for deleted files.
 
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -10,11 +10,11 @@ use super::{Change, ChangeKind, changes};
 use crate::image::MAX_BLOB;
 use crate::plan::Plan;
 
-/// Begins names that mean something in a layer.
+/// Prefix of reserved whiteout names.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 
-/// Writes the archive, without these paths if they are empty. No file in it is newer than `newest`, in seconds since 1970. Blocks
-/// on the disk.
+/// Writes the layer archive. Paths in `excluded` are omitted unless they contain other changes. Modification times are
+/// clamped to `max_mtime`, in seconds since the Unix epoch. Performs blocking I/O.
 pub fn write(
     plan: &Plan,
     output: impl Write,
@@ -24,7 +24,7 @@ pub fn write(
     let mut archive = LayerWriter::new(output, plan.userns_root_id, max_mtime);
     if let Some(upper) = UpperDir::open(plan)? {
         let all_changes = changes(plan)?;
-        // What was made for something else stays if there is more in it.
+        // Keep an excluded directory if it contains other changes.
         let should_export = |change: &&Change| {
             let is_included = |other: &Change| !excluded.contains(&other.path);
             is_included(change)
@@ -50,13 +50,16 @@ fn add(archive: &mut LayerWriter<impl Write>, upper: &UpperDir, change: &Change)
     let reject =
         |reason: String| Err(io::Error::other(format!("{}: {reason}", change.path.display())));
     if name.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX)) {
-        return reject("no image can have a name that begins with .wh.".to_owned());
+        return reject("file names starting with .wh. are not allowed in images".to_owned());
     }
     let inode = upper.find(&change.path)?;
     let meta = inode.metadata();
-    // Most of it may be holes, which take no room here but all of it in a layer.
+    // A sparse file uses little disk space here but takes its full size in a layer.
     if meta.is_file() && meta.len() > MAX_BLOB {
-        return reject(format!("it has {} bytes, and a layer at most {MAX_BLOB}", meta.len()));
+        return reject(format!(
+            "file size of {} bytes exceeds the maximum layer size of {MAX_BLOB} bytes",
+            meta.len()
+        ));
     }
     archive.add(name, &inode)
 }

@@ -1,5 +1,5 @@
-//! The writable folder of a container's overlay, as the host's root reads it. The container may change it meanwhile, so no link
-//! in it is followed: it could lead to files of the host.
+//! Host-side access to a container's overlayfs upper directory. The container can modify the directory concurrently, so
+//! symlinks are never followed: they could point to host files.
 
 use std::fs::{self, ReadDir};
 use std::io::{self, ErrorKind};
@@ -14,7 +14,7 @@ use crate::plan::Plan;
 pub struct UpperDir(OwnedFd);
 
 impl UpperDir {
-    /// `None` if the container was never started.
+    /// Opens the upper directory. Returns `None` if the container was never started.
     pub fn open(plan: &Plan) -> io::Result<Option<Self>> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match openat(CWD, plan.dir.join("upper"), flags, Mode::empty()) {
@@ -24,7 +24,7 @@ impl UpperDir {
         }
     }
 
-    /// What is at a path of the container, if that is reached through folders alone. It is open for questions only.
+    /// Opens a container path with `O_PATH`, without following symlinks or crossing mounts.
     pub fn find(&self, path: &Path) -> io::Result<Inode> {
         let path = path.strip_prefix("/").unwrap_or(path);
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -33,7 +33,7 @@ impl UpperDir {
         Inode::new(openat2(&self.0, path, flags, Mode::empty(), resolve)?)
     }
 
-    /// The entries of a folder; `None` if it has just been removed.
+    /// Lists a directory. Returns `None` if it was removed concurrently.
     pub fn entries(&self, dir: &Path) -> io::Result<Option<ReadDir>> {
         match self.find(dir).and_then(|inode| fs::read_dir(descriptor_path(&inode))) {
             Ok(entries) => Ok(Some(entries)),
@@ -43,7 +43,7 @@ impl UpperDir {
     }
 }
 
-/// Whether the container has removed or replaced the file since it was listed.
+/// Returns whether `error` indicates that the container removed or replaced the file after it was listed.
 pub fn is_stale(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         || error.raw_os_error() == Some(libc::ELOOP)

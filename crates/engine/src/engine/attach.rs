@@ -1,7 +1,7 @@
-//! The streams of containers' first processes, for those who attach themselves.
+//! Attaches clients to the standard streams of a container's main process.
 //!
-//! Listeners get what the container writes from the moment on that they ask, or from its next start. They may be slow, or wait
-//! for something: what they have not taken yet is kept for them, so that the container goes on and nothing is lost.
+//! A client receives all output from the time it attaches, or from the container's next start. Unread output is spooled,
+//! so a slow client neither blocks the container nor loses data.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -20,22 +20,22 @@ use crate::EngineError;
 use crate::log::LogStream;
 use crate::wire::Request;
 
-/// A listener whose container may not run yet.
+/// An attached client. The container may not be running yet.
 pub struct Attachment {
     entry: Arc<Entry>,
-    /// The container's input, once it is started.
+    /// Receives the container's stdin once it has started.
     input: oneshot::Receiver<Option<OwnedFd>>,
     output: Output,
 }
 
-/// What a container writes.
+/// Output stream of a container.
 pub struct Output {
     spool: Arc<Spool>,
     _reader: AbortOnDropHandle<()>,
 }
 
 impl Engine {
-    /// Listens to a container from now on, also if the result is used later.
+    /// Attaches to a container. Output is captured immediately, even if the result is read later.
     pub async fn attach(&self, id: &str) -> Result<Attachment, EngineError> {
         let entry = self.entry(id)?;
         let (sender, call) = oneshot::channel();
@@ -48,16 +48,16 @@ impl Engine {
             }
         }
         if let Some(sender) = sender {
-            // The receiver is below.
+            // Cannot fail because the receiver is still in scope.
             let _ = sender.send(self.open_attach(&entry).await?);
         }
         let (spool, dir) = (Arc::new(Spool::default()), self.dir(&entry.id));
         let (input_tx, input) = oneshot::channel();
         let writer = spool.clone();
-        // It reads at once, whatever the listener does first: the shim waits for those who do not.
+        // Start reading immediately, because the shim blocks on clients that do not read.
         let reader = tokio::spawn(async move {
             let Ok(mut call) = call.await else { return writer.close().await };
-            // A listener who has gone needs no input.
+            // The send fails only if the client has disconnected.
             let _ = input_tx.send(call.descriptors.pop());
             spool_output(call, writer, dir).await;
         });
@@ -65,7 +65,7 @@ impl Engine {
         Ok(Attachment { entry, input, output })
     }
 
-    /// Asks the shim of a container for its streams.
+    /// Sends an attach request to the container's shim.
     pub(super) async fn open_attach(&self, entry: &Entry) -> Result<ShimCall, EngineError> {
         let run_dir = self.run_dir(&entry.id);
         let handshake = async {
@@ -76,7 +76,7 @@ impl Engine {
         with_timeout(handshake).await.map_err(|error| call_error(entry, error))
     }
 
-    /// Ends the input of a container, unless it is a terminal.
+    /// Closes the container's stdin unless it is a terminal.
     pub async fn close_input(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         let result = send_request(&self.run_dir(&entry.id), &Request::CloseInput).await;
@@ -85,7 +85,7 @@ impl Engine {
 }
 
 impl Attachment {
-    /// Waits until the container is started, and gives its streams. `None` if it could not be started or was removed.
+    /// Waits for the container to start and returns its streams. Returns `None` if it failed to start or was removed.
     pub async fn started(self) -> Option<(Output, SessionInput)> {
         let input = self.input.await.ok()?.and_then(|input| register_fd(input).ok());
         let has_terminal = self.entry.record().plan.terminal.is_some();
@@ -104,7 +104,7 @@ async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Pat
         let (stream, bytes) = match call.next().await {
             Ok(Response::Stdout(bytes)) => (LogStream::Stdout, bytes),
             Ok(Response::Stderr(bytes)) => (LogStream::Stderr, bytes),
-            // The container has ended.
+            // The container has exited.
             _ => return spool.close().await,
         };
         if !spool.push(dir.as_ref(), stream, bytes.into()).await {
@@ -114,7 +114,7 @@ async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Pat
 }
 
 impl Output {
-    /// The next bytes. `None` when the container has ended and all was read.
+    /// Returns the next chunk, or `None` once the container has exited and all output has been read.
     pub async fn next(&mut self) -> Option<(LogStream, Bytes)> {
         self.spool.next().await
     }

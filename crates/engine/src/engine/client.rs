@@ -1,4 +1,4 @@
-//! Sends requests to the shims of containers. Each request has its own connection.
+//! Client for the shim protocol. Each request uses a separate connection.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -17,29 +17,29 @@ use crate::ExitStatus;
 use crate::plan::file;
 use crate::wire::{Failure, Kind, MAX_FRAME, Request, ShimState};
 
-/// Longer socket paths are replaced with short ones, because the kernel's limit is 107 bytes.
+/// Maximum socket path length in bytes. Longer paths are shortened because the kernel's limit is 107 bytes.
 const MAX_SOCKET_PATH_LEN: usize = 100;
-/// How long a shim may take to answer a short request.
+/// Timeout for a shim to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Most descriptors that come with an answer: those of a command's input, output and errors.
+/// Maximum number of file descriptors in a response: stdin, stdout and stderr.
 const MAX_FDS: usize = 3;
 
-/// Pause before a request is repeated for which this process lacked resources.
+/// Delay before retrying a request that failed because the daemon ran out of resources.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Why a request failed.
+/// Error from a shim request.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The shim has ended, or its answer is invalid.
-    #[error("its shim does not answer: {0}")]
+    /// The shim exited or sent an invalid response.
+    #[error("shim is not responding: {0}")]
     Disconnected(#[from] io::Error),
-    /// The shim refused the request.
+    /// The shim rejected the request.
     #[error("{}", .0.message)]
     Rejected(Failure),
 }
 
-/// One answer of a shim.
+/// A response frame from a shim.
 #[derive(Debug)]
 pub enum Response {
     Ok,
@@ -49,16 +49,16 @@ pub enum Response {
     State(ShimState),
 }
 
-/// An open request.
+/// An in-flight request to a shim.
 #[derive(Debug)]
 pub struct ShimCall {
     stream: UnixStream,
-    /// Those that came with the answers so far.
+    /// File descriptors received so far.
     pub descriptors: Vec<OwnedFd>,
 }
 
 impl ShimCall {
-    /// Connects to the shim with this runtime folder and sends the request.
+    /// Connects to the shim in `run_dir` and sends `request`.
     pub async fn open(run_dir: &Path, request: &Request) -> Result<Self, CallError> {
         let path = run_dir.join(file::SOCKET);
         let mut stream = if path.as_os_str().len() <= MAX_SOCKET_PATH_LEN {
@@ -74,7 +74,7 @@ impl ShimCall {
         Ok(Self { stream, descriptors: Vec::new() })
     }
 
-    /// Waits until an answer or the end of the connection is there.
+    /// Waits until a response is available or the connection is closed.
     pub async fn ready(&self) -> io::Result<()> {
         let peek = || -> io::Result<()> {
             recv(&self.stream, &mut [0; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT)?;
@@ -83,21 +83,21 @@ impl ShimCall {
         self.stream.async_io(Interest::READABLE, peek).await
     }
 
-    /// Lets the command of this request go on without this connection, which may be dropped afterwards.
+    /// Detaches from the request's command so that it keeps running after the connection is dropped.
     pub async fn detach(&mut self) -> io::Result<()> {
         self.stream.write_all(b"\n").await
     }
 
-    /// Kills the shim, which hangs. As long as the connection is open, its process id belongs to nobody else.
+    /// Kills an unresponsive shim. Its PID cannot have been reused while the connection is open.
     pub fn kill_shim(&self) {
         let shim = self.stream.peer_cred().ok().and_then(|shim| shim.pid());
         if let Some(pid) = shim.filter(|pid| *pid > 0) {
-            // It may have ended meanwhile.
+            // The shim may already have exited.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }
 
-    /// Reads the beginning of an answer, with the descriptors that come with it.
+    /// Reads the first bytes of a frame header along with any file descriptors.
     async fn recv_header(&mut self, header: &mut [u8]) -> io::Result<usize> {
         let Self { stream, descriptors } = self;
         let receive = || -> io::Result<usize> {
@@ -119,7 +119,7 @@ impl ShimCall {
         }
     }
 
-    /// The next answer.
+    /// Reads the next response.
     pub async fn next(&mut self) -> Result<Response, CallError> {
         let mut header = [0; 5];
         let received = self.recv_header(&mut header).await?;
@@ -146,8 +146,8 @@ impl ShimCall {
     }
 }
 
-/// Repeats an attempt to ask a shim while this process has too few file descriptors or too little memory. Without an answer, a
-/// running container would count as gone. A shim that accepts no connection for too long counts as hung.
+/// Retries `attempt` while the daemon is out of file descriptors or memory, so that a running container is not mistaken
+/// for an exited container. A shim that accepts no connection within the response timeout is treated as unresponsive.
 pub async fn retry_transient<T, F>(attempt: impl Fn() -> F) -> Result<T, CallError>
 where
     F: Future<Output = Result<T, CallError>>,
@@ -162,7 +162,7 @@ where
             Err(CallError::Disconnected(error)) if is_transient(&error) => {
                 tracing::warn!(
                     error = %swarm_disk::ErrorDisplay(&error),
-                    "could not ask the shim of a container, trying again"
+                    "failed to send request to shim; retrying"
                 );
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -176,12 +176,12 @@ fn is_resource_exhausted(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
-/// Sends a request that has a single, immediate answer.
+/// Sends a request that has a single, immediate response.
 pub async fn send_request(run_dir: &Path, request: &Request) -> Result<Response, CallError> {
     with_timeout(async { ShimCall::open(run_dir, request).await?.next().await }).await
 }
 
-/// Gives up an exchange with a shim that takes too long.
+/// Applies the response timeout to an exchange with a shim.
 pub async fn with_timeout<T>(
     exchange: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, CallError> {

@@ -1,4 +1,4 @@
-//! Makes images of containers.
+//! Creates images and layers from containers (`docker commit`).
 
 use std::path::PathBuf;
 
@@ -10,29 +10,30 @@ use crate::state::Record;
 use crate::{EngineError, Phase};
 
 impl Engine {
-    /// Makes an image of a container: its image, and what the container has changed. Volumes are no part of it. Where `new` says
-    /// nothing, the new image's containers run what this one runs. With `suspend`, no process changes a file meanwhile.
+    /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that `new`
+    /// does not specify is inherited from the container. If `pause` is set, the container is paused during the commit.
     pub async fn commit(&self, id: &str, new: NewImage, pause: bool) -> Result<Image, EngineError> {
         let container = self.inspect(id)?;
         let pause = pause && container.phase == Phase::Running && !container.is_paused;
         let engine = self.clone();
-        // Whoever asked for it may go away. The container is to go on all the same.
+        // Spawn a task so that the container is unpaused even if the caller is canceled.
         let task = tokio::spawn(async move {
             if pause {
                 engine.pause(&container.id).await?;
             }
             let result = engine.create_image(&container.record, new).await;
             if pause && let Err(error) = engine.unpause(&container.id).await {
-                // It has ended, or somebody else has let it go on.
-                tracing::info!(container = container.name, %error, "could not let it go on");
+                // The container has exited or was unpaused concurrently.
+                tracing::info!(container = container.name, %error,
+                    "failed to unpause container after commit");
             }
             result
         });
-        task.await.map_err(|error| EngineError::io("make an image")(error.into()))?
+        task.await.map_err(|error| EngineError::io("create image")(error.into()))?
     }
 
-    /// Makes a layer of what a container has changed, on top of its own layers. `None` if it has changed nothing. These paths are
-    /// no part of it, and no file in it is newer than `newest`, in seconds since 1970.
+    /// Creates a layer from a container's changes on top of `parents`. Returns `None` if there are no changes. Paths in
+    /// `excluded` are omitted, and modification times are clamped to `max_mtime`, in seconds since the Unix epoch.
     pub async fn commit_layer(
         &self,
         id: &str,
@@ -61,7 +62,7 @@ impl Engine {
     }
 }
 
-/// What a container runs, as an image would say it.
+/// Returns the container's effective configuration as an image config.
 fn effective_config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let overrides = ImageConfig {

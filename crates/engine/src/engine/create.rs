@@ -1,5 +1,5 @@
-//! Creates containers. The image and the specification are combined into a record and a plan, and a shim sets the container up.
-//! Its command does not run before the container is started.
+//! Container creation. The image and the spec are combined into a record and a plan, and a shim sets up the container.
+//! The command does not run until the container is started.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,24 +28,24 @@ use crate::state::{Record, now};
 use crate::volume::{self, MountSource};
 use crate::{Container, EngineError, Phase, cdi, cgroup};
 
-/// A root file system for a container.
+/// Root filesystem for a container.
 #[derive(Debug, Clone, Default)]
 pub struct Rootfs {
-    /// The image's id, which `inspect` returns.
+    /// Image ID reported by `inspect`.
     pub id: String,
-    /// The folders of the layers, lowest first.
+    /// Layer directories, lowest first.
     pub layers: Vec<PathBuf>,
     pub config: ImageConfig,
 }
 
-/// A new record, and the secrets that must not be written to the disk.
+/// A new record and its secret files, which must not be written to disk.
 struct PendingContainer {
     record: Record,
     files: Vec<SecretFile>,
 }
 
 impl Engine {
-    /// Creates a container from an image of the store.
+    /// Creates a container from an image in the store.
     pub async fn create(&self, spec: ContainerSpec) -> Result<Container, EngineError> {
         let image = self.inner.images.get(&spec.image).await.map_err(|error| match error {
             ImageError::NotFound(name) => EngineError::ImageNotFound(name),
@@ -56,7 +56,7 @@ impl Engine {
         self.create_on(spec, Rootfs { id: image.id, layers, config: image.config }).await
     }
 
-    /// Creates a container with a root file system that need not be in the store.
+    /// Creates a container from a root filesystem that does not have to be in the image store.
     pub async fn create_on(
         &self,
         mut spec: ContainerSpec,
@@ -112,7 +112,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Removes what a failed creation has left.
+    /// Cleans up after a failed creation.
     pub(super) async fn discard(&self, id: &str, name: &str) {
         self.table().names.remove(name);
         self.inner.volumes.release(id).await;
@@ -129,7 +129,7 @@ impl Engine {
         if let Err(error) = cleanup.await {
             tracing::warn!(
                 container = name, %error,
-                "could not remove the cgroup of a container that was not created"
+                "failed to remove cgroup after failed container creation"
             );
         }
     }
@@ -138,7 +138,7 @@ impl Engine {
         format!("/{}/{id}", self.inner.config.cgroup_parent.trim_matches('/'))
     }
 
-    /// Makes the record and the plan, and writes the files for the shim. Blocks on the disk.
+    /// Builds the record and the plan, and writes the files for the shim. Performs blocking I/O.
     fn prepare_record(
         &self,
         id: &str,
@@ -174,15 +174,15 @@ impl Engine {
             was_set_up: false,
         };
         let run_dir = self.run_dir(id);
-        fs::create_dir_all(&run_dir).map_err(EngineError::io("make run directory"))?;
-        // The record comes last, because a folder without a record is an unfinished container.
+        fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
+        // Write the record last, because a directory without a record denotes an incomplete container.
         swarm_disk::with_reserve(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
         Ok(PendingContainer { record, files })
     }
 
-    /// What the devices of vendors bring with them now. Blocks on the disk.
+    /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.
     pub(super) fn cdi_edits(&self, spec: &ContainerSpec) -> Result<cdi::Edits, EngineError> {
         cdi::resolve(&spec.cdi).map_err(|reason| EngineError::InvalidSpec {
             container: spec.name.clone(),
@@ -190,7 +190,7 @@ impl Engine {
         })
     }
 
-    /// What the shim sets up. Blocks on the disk.
+    /// Builds the plan that the shim executes. Performs blocking I/O.
     fn build_plan(
         &self,
         id: &str,
@@ -255,7 +255,7 @@ impl Engine {
         })
     }
 
-    /// Saves a user's seccomp profile for the shim. The name is the content's digest.
+    /// Returns the seccomp filter. A custom profile is saved for the shim under its content digest.
     fn seccomp_filter(&self, seccomp: &Seccomp) -> Result<SeccompFilter, EngineError> {
         let text = match seccomp {
             Seccomp::Default => return Ok(SeccompFilter::Default),
@@ -268,11 +268,11 @@ impl Engine {
             .and_then(|()| {
                 swarm_disk::write_atomic(&dir.join(format!("{name}.json")), 0o600, text.as_bytes())
             })
-            .map_err(EngineError::io("keep a system call filter"))?;
+            .map_err(EngineError::io("save seccomp profile"))?;
         Ok(SeccompFilter::Custom(name))
     }
 
-    /// Finds the sources of all mounts, and creates missing volumes.
+    /// Resolves the sources of all mounts, and creates missing volumes.
     fn resolve_mounts(
         &self,
         id: &str,
@@ -348,7 +348,7 @@ impl Engine {
         if is_anonymous {
             self.record_pending_volume(id, &name)?;
         }
-        // The volume is acquired before it exists, so that it cannot be removed meanwhile.
+        // Acquire the volume before creating it so that it cannot be removed concurrently.
         self.inner.volumes.acquire(&name, id);
         let volume = self.inner.volumes.ensure(&name, labels, options, is_anonymous)?;
         if is_anonymous {
@@ -357,8 +357,10 @@ impl Engine {
         Ok((name, self.inner.volumes.mount_source(&volume)?))
     }
 
-    /// Starts the shim and waits until the container is set up. Returns the id of its first process. The shim begins at once, but
-    /// needs the container's surroundings only after `surrounded`. If that gives false, it gives up.
+    /// Starts the shim and waits until the container is set up. Returns the PID of the main process.
+    ///
+    /// The shim starts immediately, but waits for `env_ready` before it uses external resources such as the network
+    /// namespace. It aborts if `env_ready` resolves to `false`.
     pub(super) async fn spawn_shim(
         &self,
         record: &Record,
@@ -366,7 +368,7 @@ impl Engine {
         secret_env: SecretEnv,
         env_ready: impl Future<Output = bool>,
     ) -> Result<i32, EngineError> {
-        let context = format!("start the shim of container {}", record.name);
+        let context = format!("start shim for container {}", record.name);
         let io = |error| EngineError::io(context.clone())(error);
         let group = record.plan.cgroup.clone();
         let engine = self.clone();
@@ -393,7 +395,7 @@ impl Engine {
             .spawn()
             .map_err(io)?;
         if let Some(mut input) = child.stdin.take() {
-            // This fails if the shim has ended early. Its report has the reason.
+            // This fails if the shim exited early, in which case its report contains the reason.
             let sent = super::secrets::send_secrets(&mut input, &secret_env, &files).await;
             let trailer = if env_ready.await { &b""[..] } else { CANCEL_MARKER };
             if sent.is_ok() {
@@ -404,7 +406,7 @@ impl Engine {
         if let Some(mut output) = child.stdout.take() {
             output.read_to_end(&mut report).await.map_err(io)?;
         }
-        // Dropping the handle does not end the shim. The runtime reaps the process later.
+        // Dropping the handle does not kill the shim. The runtime reaps the process later.
         drop(child);
         let container = record.name.clone();
         match serde_json::from_slice(&report) {
@@ -420,7 +422,7 @@ impl Engine {
             }
             Err(_) => {
                 let log = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
-                let message = format!("its shim ended without a report: {}", log.trim());
+                let message = format!("shim exited without a report: {}", log.trim());
                 Err(EngineError::Shim { container, message })
             }
         }
@@ -445,7 +447,7 @@ fn volume_mount(
     }
 }
 
-/// Writes the files of the container's folder that the shim and the container need.
+/// Writes the files that the shim and the container need to the container directory.
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
     fs::write(dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
@@ -473,7 +475,7 @@ fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
     match (spec.address, &plan.domainname) {
         (None, _) => {}
         (Some(address), None) => text.push_str(&format!("{address}\t{hostname}\n")),
-        // The first name is the one that `hostname -f` tells.
+        // `hostname -f` prints the first name.
         (Some(address), Some(domain)) => {
             text.push_str(&format!("{address}\t{hostname}.{domain} {hostname}\n"));
         }

@@ -1,4 +1,5 @@
-//! Events of containers. They are not stored: only present subscribers get them, and a slow one loses the oldest events.
+//! Container events. Events are not persisted: only current subscribers receive them, and a slow subscriber loses the
+//! oldest events.
 
 use std::collections::BTreeMap;
 
@@ -8,44 +9,44 @@ use super::{Engine, Entry};
 use crate::state::now;
 use crate::{EngineError, HealthState};
 
-/// Events that are kept for a slow subscriber. Few nodes have more containers that could end at the same moment.
+/// Number of events buffered for a slow subscriber. Few nodes have more containers that could exit simultaneously.
 pub(super) const BACKLOG: usize = 1024;
 
-/// An event of a container.
+/// A container lifecycle event.
 #[derive(Debug, Clone)]
 pub struct ContainerEvent {
-    /// Nanoseconds since 1970.
+    /// Event time in nanoseconds since the Unix epoch.
     pub timestamp: u64,
     pub action: ContainerAction,
     pub id: String,
     pub name: String,
-    /// The image's name in the specification.
+    /// Image reference from the container spec.
     pub image: String,
     pub labels: BTreeMap<String, String>,
 }
 
-/// What happened, as in Docker's events.
+/// Event type, matching Docker's event actions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerAction {
     Create,
     Start,
     /// The container was sent this signal.
     Kill(i32),
-    /// The container ended on request.
+    /// The container was stopped on request.
     Stop,
-    /// The main process ended with this exit code.
+    /// The main process exited with this code.
     Die(i32),
-    /// The kernel killed a process of the container because memory ran out.
+    /// The OOM killer killed a process in the container.
     OutOfMemory,
     Health(HealthState),
     Destroy,
-    /// It had this name before.
+    /// The container was renamed. Contains the previous name.
     Rename(String),
-    /// It has other limits.
+    /// The resource limits were updated.
     Update,
     Pause,
     Unpause,
-    /// Its owner has ended it and started it again.
+    /// The container was restarted by its owner.
     Restart,
 }
 
@@ -55,7 +56,7 @@ impl Engine {
         self.inner.events.subscribe()
     }
 
-    /// Tells all subscribers of something that the container's owner has done.
+    /// Publishes an event for an action performed by the container's owner.
     pub fn publish_event(&self, id: &str, action: ContainerAction) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         emit(&self.inner.events, &entry, action);
@@ -73,7 +74,7 @@ pub(super) fn emit(
         return;
     }
     let record = &entry.record();
-    // This fails only if the last subscriber has just gone.
+    // This fails only if the last subscriber was just dropped.
     let _ = events.send(ContainerEvent {
         timestamp: now(),
         action,

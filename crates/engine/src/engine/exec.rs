@@ -1,7 +1,7 @@
-//! Commands in running containers whose streams the caller has: pipes, or a terminal.
+//! Exec sessions: commands in running containers with pipes or a terminal attached to the caller.
 //!
-//! The shim hands the descriptors over, so the bytes go straight from the command to this process. A slow caller makes its own
-//! command wait, and nobody else.
+//! The shim passes the file descriptors to the daemon, so data flows directly from the command to this process. A slow
+//! caller blocks only its own command.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -22,31 +22,31 @@ use crate::log::LogStream;
 use crate::wire::{Command, FileAction, Request, Streams, TerminalSize};
 use crate::{EngineError, ExitStatus};
 
-/// Exit code of a process that a signal has ended.
+/// Exit code reported for a process that was killed by a signal.
 const KILLED_EXIT_CODE: i32 = 137;
-/// Most bytes of output that are passed on at once.
+/// Maximum size of an output chunk in bytes.
 const CHUNK_SIZE: usize = 16 << 10;
-/// Most bytes that are read of an output after the command has ended. What it has written is in the pipe by then, and no pipe
-/// of a container holds more than this, but processes that it has left may write for ever.
+/// Maximum number of bytes read from an output after the command exits. No container pipe holds more than this, and the
+/// limit prevents leftover processes from writing indefinitely.
 const MAX_DRAIN_SIZE: usize = 1 << 20;
 
-/// A command that runs in a container. Dropping it hangs the command up, as closing a terminal does, unless it was detached.
+/// A command running in a container. Unless it was detached, dropping the session hangs up the command, like closing a terminal.
 #[derive(Debug)]
 pub struct Session {
     process: Process,
     outputs: [Option<Stream>; 2],
     exit_status: Option<ExitStatus>,
-    /// Bytes of each output that may still be read after the end.
+    /// Number of bytes that may still be read from each output after the exit.
     drain_limits: [usize; 2],
     container: String,
 }
 
-/// What a command does.
+/// Event from an exec session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionEvent {
-    /// It has written this. With a terminal, everything comes as standard output.
+    /// A chunk of output. With a terminal, all output is reported as stdout.
     Output(LogStream, Bytes),
-    /// It has ended, and all its output was passed on.
+    /// The command has exited and all of its output has been delivered.
     Exited(ExitStatus),
 }
 
@@ -58,23 +58,23 @@ pub struct SessionInput {
     pub terminal: Option<SessionTerminal>,
 }
 
-/// The terminal of a command. Clones are the same one.
+/// Terminal of a command. Clones refer to the same terminal.
 #[derive(Debug, Clone)]
 pub struct SessionTerminal(pub(super) Stream);
 
 type Stream = Arc<AsyncFd<OwnedFd>>;
 
-/// Who tells of the end of a command.
+/// Source of the command's exit status.
 #[derive(Debug)]
 pub(super) enum Process {
-    /// The shim of the container that it runs in.
+    /// The command runs under the container's shim.
     Shim(ShimCall),
-    /// The kernel. The container cannot be started until this is dropped.
+    /// The command is a child process of the daemon. The container cannot be started until this is dropped.
     Helper { child: Box<Child>, _stopped: OwnedMutexGuard<()> },
 }
 
 impl Process {
-    /// Waits until the end can be told.
+    /// Waits until the exit status is available.
     async fn ready(&mut self) -> std::io::Result<()> {
         match self {
             Self::Shim(call) => call.ready().await,
@@ -94,7 +94,7 @@ impl Process {
 }
 
 impl Engine {
-    /// Runs a command with these streams, and returns when it runs. Fails if it cannot run.
+    /// Starts a command with the specified streams and returns once it is running. Fails if the command cannot be executed.
     pub async fn open_session(
         &self,
         id: &str,
@@ -112,7 +112,7 @@ impl Engine {
         self.start_session(id, Request::Open { command, streams }, streams.terminal.is_some()).await
     }
 
-    /// Works on a container's files. What it reads and writes are the streams of the session.
+    /// Starts a file operation in a container. Its input and output use the session's streams.
     pub async fn open_files(
         &self,
         id: &str,
@@ -157,7 +157,8 @@ impl Engine {
 }
 
 impl Session {
-    /// Takes the descriptors of its outputs and of its input, in this order. A terminal is both.
+    /// Creates a session from the stdout, stderr and stdin descriptors, in that order. A terminal serves as both input
+    /// and output.
     pub(super) fn new(
         container: String,
         process: Process,
@@ -168,7 +169,7 @@ impl Session {
             .into_iter()
             .map(register_fd)
             .collect::<std::io::Result<Vec<_>>>()
-            .map_err(EngineError::io(format!("open the streams of a command in {container}")))?
+            .map_err(EngineError::io(format!("open exec streams in container {container}")))?
             .into_iter();
         let outputs = if has_terminal { [fds.next(), None] } else { [fds.next(), fds.next()] };
         let terminal = outputs[0].clone().filter(|_| has_terminal);
@@ -186,7 +187,7 @@ impl Session {
         ))
     }
 
-    /// The next event. After the end, it is the end again.
+    /// Returns the next event. After the command exits, every call returns the exit event.
     pub async fn next(&mut self) -> Result<SessionEvent, EngineError> {
         while self.exit_status.is_none() {
             tokio::select! {
@@ -213,13 +214,13 @@ impl Session {
     fn parse_exit(&self, response: Result<Response, CallError>) -> Result<ExitStatus, EngineError> {
         let message = match response {
             Ok(Response::Exit(status)) => return Ok(status),
-            Ok(_) => "its shim gave an unexpected answer".to_owned(),
+            Ok(_) => "unexpected response from shim".to_owned(),
             Err(error) => error.to_string(),
         };
         Err(EngineError::Shim { container: self.container.clone(), message })
     }
 
-    /// What the command wrote before its end, and then the end.
+    /// Returns the output that remains after the exit, followed by the exit event.
     fn drain(&mut self) -> SessionEvent {
         let outputs = self.outputs.iter_mut().zip(&mut self.drain_limits);
         for ((output, remaining), stream) in outputs.zip([LogStream::Stdout, LogStream::Stderr]) {
@@ -234,10 +235,10 @@ impl Session {
         SessionEvent::Exited(self.exit_status.clone().unwrap_or_default())
     }
 
-    /// Lets the command go on when this is dropped. Its output is lost from now on.
+    /// Detaches from the command so that it keeps running after the session is dropped. Further output is discarded.
     pub async fn detach(&mut self) {
         if let Process::Shim(call) = &mut self.process {
-            // This fails only if the shim has closed the connection, because the command has ended.
+            // This fails only if the command has exited and the shim closed the connection.
             let _ = call.detach().await;
         }
         self.outputs = [None, None];
@@ -245,7 +246,7 @@ impl Session {
 }
 
 impl SessionInput {
-    /// Writes all bytes, as fast as the command reads them. What it does not want to read is dropped.
+    /// Writes all bytes, waiting for the command to read them. The rest is discarded if the command closes its input.
     pub async fn write(&mut self, mut bytes: &[u8]) {
         let terminal = self.terminal.as_ref().map(|terminal| &terminal.0);
         let Some(stream) = self.pipe.as_ref().or(terminal) else { return };
@@ -254,7 +255,7 @@ impl SessionInput {
             match ready.try_io(|fd| Ok(rustix::io::write(fd.get_ref(), bytes)?)) {
                 Ok(Ok(count)) => bytes = &bytes[count..],
                 Ok(Err(error)) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                // The command has closed its input, or has ended.
+                // The command closed its input or exited.
                 Ok(Err(_)) => {
                     self.pipe = None;
                     return;
@@ -264,17 +265,17 @@ impl SessionInput {
         }
     }
 
-    /// Ends the input, which the command notices when it has read all of it. The input of a terminal has no end.
+    /// Closes the input so that the command reads EOF after the buffered data. Has no effect on a terminal.
     pub fn close(&mut self) {
         self.pipe = None;
     }
 }
 
 impl SessionTerminal {
-    /// Gives the terminal another size, of which the command is told.
+    /// Resizes the terminal, which notifies the command.
     pub fn resize(&self, size: TerminalSize) {
         let size = Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };
-        // A terminal that was closed has no size any more.
+        // Resizing fails if the terminal is already closed.
         let _ = tcsetwinsize(self.0.get_ref(), size);
     }
 }
@@ -282,11 +283,11 @@ impl SessionTerminal {
 pub(super) fn register_fd(descriptor: OwnedFd) -> std::io::Result<Stream> {
     let flags = fcntl_getfl(&descriptor)?;
     fcntl_setfl(&descriptor, flags | OFlags::NONBLOCK)?;
-    // SAFETY: the descriptor is open, and stays so for as long as its owner exists.
+    // SAFETY: the descriptor is open and remains open for the lifetime of its `OwnedFd`.
     Ok(Arc::new(unsafe { AsyncFd::register(descriptor) }?))
 }
 
-/// Waits for output. `None` at its end. Without a stream, this waits for ever.
+/// Waits for output. Returns `None` at EOF. Never completes if `stream` is `None`.
 async fn read(stream: &Option<Stream>) -> Option<Bytes> {
     let Some(stream) = stream else { return std::future::pending().await };
     loop {
@@ -294,14 +295,14 @@ async fn read(stream: &Option<Stream>) -> Option<Bytes> {
         match ready.try_io(|fd| Ok(try_read(fd.get_ref())?)) {
             Ok(Ok(bytes)) if !bytes.is_empty() => return Some(bytes),
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            // A terminal whose other side is closed gives an error.
+            // A terminal returns an error once its other side is closed.
             Ok(_) => return None,
             Err(_would_block) => {}
         }
     }
 }
 
-/// Reads what is there. Empty at the end.
+/// Reads the available bytes without blocking. Returns an empty buffer at EOF.
 fn try_read(fd: impl AsFd) -> Result<Bytes, Errno> {
     let mut buffer = [0; CHUNK_SIZE];
     let count = rustix::io::read(fd, &mut buffer[..])?;

@@ -1,4 +1,4 @@
-//! Runs commands without a terminal in running containers.
+//! Synchronous exec: runs a command without a terminal in a running container and collects its output.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use crate::spec::{ExecResult, ExecSpec};
 use crate::wire::{Command, Request};
 use crate::{EngineError, Phase};
 
-/// The default limit for a command's output in bytes.
+/// Default limit for a command's output in bytes.
 const DEFAULT_MAX_OUTPUT: usize = 64 << 10;
-/// The exit code of a command that was killed after its timeout, as in `timeout(1)`.
+/// Exit code of a command that was killed after its timeout, as in `timeout(1)`.
 const TIMED_OUT: i32 = 124;
-/// The exit code that shells give for a command that cannot run.
+/// Shell exit code for a command that cannot be executed.
 const NOT_EXECUTABLE: i32 = 126;
 
 impl Engine {
-    /// Runs a command and waits for its end. Fails if the command cannot run.
+    /// Runs a command and waits for it to exit. Fails if the command cannot be executed.
     pub async fn exec(&self, id: &str, spec: ExecSpec) -> Result<ExecResult, EngineError> {
         let entry = self.running_entry(id)?;
         self.run_command(&entry, spec).await
     }
 
-    /// The container, if commands can run in it.
+    /// Returns the container's entry, or an error if it is not running.
     pub(super) fn running_entry(&self, id: &str) -> Result<Arc<Entry>, EngineError> {
         let entry = self.entry(id)?;
         if *entry.phase.borrow() == Phase::Running {
@@ -60,12 +60,12 @@ impl Engine {
     }
 }
 
-/// Refuses a command that would otherwise run with a part of it missing.
+/// Rejects a command that contains a NUL byte, which would silently truncate it.
 pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(), EngineError> {
     if !command.contains_nul() {
         return Ok(());
     }
-    let message = "the command has a zero byte in it".to_owned();
+    let message = "command contains a NUL byte".to_owned();
     Err(EngineError::NotExecutable {
         container: container.to_owned(),
         message,

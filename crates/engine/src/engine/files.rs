@@ -1,4 +1,4 @@
-//! The files of containers that do not run: copied by a process of their own, and compared with the image.
+//! File access for stopped containers through a helper process, and filesystem diffs.
 
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
@@ -13,14 +13,14 @@ use crate::shim::FILES_SUBCOMMAND;
 use crate::wire::FileAction;
 use crate::{EngineError, Phase};
 
-/// A container that cannot be started as long as this exists.
+/// Guard that prevents a stopped container from being started.
 pub(super) struct StoppedGuard {
     entry: Arc<Entry>,
     guard: OwnedMutexGuard<()>,
 }
 
 impl Engine {
-    /// Keeps a container from being started, unless it runs.
+    /// Prevents a container from being started. Returns `None` if it is running or already set up.
     pub(super) async fn lock_if_stopped(
         &self,
         id: &str,
@@ -40,7 +40,7 @@ impl Engine {
         action: &FileAction,
     ) -> Result<(Session, SessionInput), EngineError> {
         let container = entry.name();
-        let io = |error| EngineError::io(format!("open the files of container {container}"))(error);
+        let io = |error| EngineError::io(format!("open files of container {container}"))(error);
         let engine = self.clone();
         let group = entry.record().plan.cgroup.clone();
         let shim = blocking(move || {
@@ -76,7 +76,7 @@ impl Engine {
         Session::new(container, process, fds, false)
     }
 
-    /// What the container has changed of its image's files, by path.
+    /// Returns the container's filesystem changes relative to its image, sorted by path.
     pub async fn changes(&self, id: &str) -> Result<Vec<Change>, EngineError> {
         let record = self.entry(id)?.record();
         let compare = move || changes(&record.plan).map_err(EngineError::io("compare files"));

@@ -1,5 +1,5 @@
-//! Runs the health checks of containers. Each running container with a health check has a task for it. [`HealthTracker`] turns
-//! the results into a state.
+//! Container health checks. Each running container with a health check has a task that runs it, and [`HealthTracker`]
+//! derives the health state from the results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use crate::spec::{ExecResult, ExecSpec, Healthcheck};
 use crate::state::now;
 use crate::{CheckResult, EngineError, HealthLog, HealthState, Phase};
 
-/// Docker's defaults.
+/// Defaults that match Docker.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;
-/// The shortest pause between two checks, because an image may specify none, and each check starts several processes.
+/// Minimum delay between checks, because an image may specify a negligible interval and each check spawns several processes.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
-/// Checks that are remembered, and how much each may have written, as Docker has it.
+/// Number of check results to retain. This limit and the output limit below match Docker.
 const MAX_LOG_ENTRIES: usize = 5;
 const MAX_OUTPUT_LEN: usize = 4096;
-/// Exit code of a check that was ended or could not run.
+/// Exit code of a check that timed out or could not be executed.
 const NO_EXIT_CODE: i32 = -1;
 
 impl Engine {
-    /// Starts the health checks of a running container. They end with the container or the engine.
+    /// Starts the health checks of a running container. They stop when the container exits or the engine is closed.
     pub(super) fn start_health_checks(&self, entry: &Arc<Entry>) {
         let Some(check) = entry.record().healthcheck.clone() else { return };
         entry.health.send_replace(HealthState::Starting);
@@ -45,7 +45,7 @@ impl Engine {
                     let engine = Engine { inner };
                     let (failure, result) = engine.probe(&entry, &check).await;
                     let change = tracker.record(failure.is_none());
-                    // Whoever learns of the new state asks for the reason.
+                    // Store the reason first, because subscribers read it when the state changes.
                     *entry.health_failure.lock() = failure.unwrap_or_default();
                     append_log(&entry, tracker.failures, result);
                     if let Some(state) = change
@@ -65,7 +65,8 @@ impl Engine {
         });
     }
 
-    /// Runs the check once, and says why it failed if it did. One that cannot run counts as failed, as in Docker.
+    /// Runs the check once and returns the failure reason, if any, with the result. As in Docker, a check that cannot be
+    /// executed has failed.
     async fn probe(&self, entry: &Entry, check: &Healthcheck) -> (Option<String>, CheckResult) {
         let started_at = now();
         let timeout = or_default(check.timeout, DEFAULT_TIMEOUT);
@@ -88,7 +89,7 @@ impl Engine {
     }
 }
 
-/// The beginning of what a check has written.
+/// Truncates a check's output to [`MAX_OUTPUT_LEN`] bytes.
 fn truncate_output(output: &[u8]) -> String {
     let mut text =
         String::from_utf8_lossy(&output[..output.len().min(MAX_OUTPUT_LEN)]).into_owned();
@@ -108,7 +109,7 @@ fn append_log(entry: &Entry, failures: u32, result: CheckResult) {
     *log = Arc::new(HealthLog { failures, checks });
 }
 
-/// Why a check that has run failed, with the last line that it wrote.
+/// Returns an error with the exit status and the last output line if the check failed.
 fn evaluate(result: &ExecResult) -> Result<(), String> {
     let status = match result {
         ExecResult { timed_out: true, .. } => "timed out".to_owned(),
@@ -126,7 +127,7 @@ fn or_default(time: Option<Duration>, default: Duration) -> Duration {
     time.filter(|time| !time.is_zero()).unwrap_or(default)
 }
 
-/// The command line of a check's `test`.
+/// Converts a health check's `test` to a command line.
 fn command_line(test: &[String]) -> Vec<String> {
     match test.split_first() {
         Some((kind, rest)) if kind == "CMD" => rest.to_vec(),
@@ -165,13 +166,13 @@ impl HealthTracker {
         !self.passed && Instant::now() < self.start_deadline
     }
 
-    /// The time until the next check.
+    /// Returns the delay until the next check.
     fn next_delay(&self) -> Duration {
         let interval = if self.in_start_period() { self.start_interval } else { self.interval };
         interval.min(self.interval).max(MIN_INTERVAL)
     }
 
-    /// The new state after a result. `None` if it does not change.
+    /// Records a result and returns the resulting state, or `None` if the state is unaffected.
     fn record(&mut self, healthy: bool) -> Option<HealthState> {
         if healthy {
             self.failures = 0;

@@ -1,4 +1,4 @@
-//! Starts, signals, stops and removes containers, and waits for their end.
+//! Container lifecycle operations: start, kill, stop, wait and remove.
 
 use std::future::ready;
 use std::io::ErrorKind;
@@ -18,18 +18,18 @@ use crate::state::{Record, now};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 
-/// The default grace of a stop.
+/// Default grace period for stopping a container.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
-/// How long a killed container may take to end. If it takes longer, its processes hang in the kernel.
+/// Time for a killed container to exit before its processes are considered stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a shim may take to pass a signal on. A command that cannot be started keeps it for 10 s.
+/// Timeout for a shim to forward a signal. A command that fails to start can block the shim for 10 s.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long a shim whose container was killed may take to answer. If it takes longer, it hangs.
+/// Time for a shim to respond after its container was killed, before it is considered unresponsive.
 const SHIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
-    /// Starts the command of a container. A container that has ended is set up again first. This is impossible if it had
-    /// secrets or configs, because these were not stored.
+    /// Starts a container's command. An exited container is set up again first, which fails if it had secrets or configs
+    /// because they are not persisted.
     pub async fn start(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -40,7 +40,8 @@ impl Engine {
             Phase::Exited(_) if entry.record().has_files => {
                 return Err(EngineError::InvalidSpec {
                     container: entry.name(),
-                    message: "its secrets and configs are not stored, create it again".to_owned(),
+                    message: "secrets and configs are not persisted; recreate the container"
+                        .to_owned(),
                 });
             }
             _ => self.set_up(&entry, None, ready(true)).await?,
@@ -48,8 +49,9 @@ impl Engine {
         self.start_process(&entry).await
     }
 
-    /// Sets up a container of a user, with what it is given for this run. [`Engine::start`] then starts its command. The files of
-    /// its surroundings, such as its network, need not be there before `surrounded`, which gives false if they never will.
+    /// Sets up a standalone container with the options for this run. [`Engine::start`] then starts its command. Files
+    /// referenced by `options`, such as the network namespace, must exist once `env_ready` resolves to `true`. A value
+    /// of `false` aborts the setup.
     pub async fn set_up_with(
         &self,
         id: &str,
@@ -61,7 +63,7 @@ impl Engine {
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
-            // A daemon that was killed has left it half started, in surroundings that are gone.
+            // A killed daemon left the container partially started, with resources that no longer exist.
             Phase::Created if entry.is_set_up() => drop(self.terminate(&entry, None, None).await?),
             Phase::Created | Phase::Exited(_) => {}
         }
@@ -77,7 +79,7 @@ impl Engine {
         send_request(&run_dir, &Request::Start).await.map_err(|error| call_error(entry, error))?;
         entry.live().started_at = Some(now());
         emit(&self.inner.events, entry, ContainerAction::Start);
-        // The container may have ended already.
+        // The container may already have exited.
         entry.phase.send_if_modified(|phase| {
             let created = *phase == Phase::Created;
             if created {
@@ -89,7 +91,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Has a shim set the container up, and connects those to it who wait for its output.
+    /// Sets up the container through a new shim and connects the clients waiting for its output.
     async fn set_up(
         &self,
         entry: &Arc<Entry>,
@@ -106,12 +108,12 @@ impl Engine {
         }
         let engine = self.clone();
         let prepared = blocking(move || {
-            // The host may have another driver since, whose libraries are elsewhere.
+            // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
             engine.prepare_run(&record).map(|()| record)
         });
         let record = Arc::new(prepared.await?);
-        // Only the start itself must not come before the disk has the record.
+        // The record only has to be on disk before the command starts, so write it concurrently.
         let (written, spawned) = tokio::join!(
             self.write_record(record.clone()),
             self.spawn_shim(&record, files, secret_env, env_ready)
@@ -128,7 +130,7 @@ impl Engine {
             mem::take(&mut live.attach_waiters)
         };
         for waiter in waiters {
-            // Without its call, the listener learns that nothing comes.
+            // On failure, dropping the sender notifies the client that there is no output.
             if let Ok(call) = self.open_attach(entry).await {
                 let _ = waiter.send(call);
             }
@@ -139,31 +141,31 @@ impl Engine {
         written
     }
 
-    /// Makes the files and mounts that an earlier run or a restart of the node has removed.
+    /// Recreates the files and mounts that a previous run or a reboot removed.
     fn prepare_run(&self, record: &Record) -> Result<(), EngineError> {
         let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
         for name in record.volumes() {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
         }
-        // A reboot may have removed the folder.
+        // A reboot may already have removed the directory.
         let _ = fs::remove_dir_all(&run_dir);
-        fs::create_dir_all(&run_dir).map_err(EngineError::io("make run directory"))?;
-        // A power cut may have emptied files of the container that were not synced.
+        fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
+        // A power loss may have truncated unsynced container files.
         swarm_disk::with_reserve(&dir, || write_files(record, &dir))
-            .map_err(EngineError::io(format!("write the files of container {}", record.name)))?;
-        // A full disk may have kept it from being written.
+            .map_err(EngineError::io(format!("write files of container {}", record.name)))?;
+        // The exit file may be missing if the disk was full.
         ignore_not_found(fs::remove_file(dir.join(file::EXIT)))
             .map_err(EngineError::io("remove exit status"))
     }
 
-    /// Waits until the container has ended.
+    /// Waits for the container to exit.
     pub async fn wait(&self, id: &str) -> Result<ExitStatus, EngineError> {
         let entry = self.entry(id)?;
         wait_for_exit(&entry).await
     }
 
-    /// Sends a signal to the container's first process.
+    /// Sends a signal to the container's main process.
     pub async fn kill(&self, id: &str, signal: i32) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         if !entry.is_set_up() {
@@ -172,17 +174,17 @@ impl Engine {
         self.send_signal(&entry, signal).await
     }
 
-    /// Kills the container unless this is called again within this time. The shim does this even if the daemon does not run. If
-    /// the shim hangs, it could not, so the container ends now.
+    /// Renews the container's lease: the container is killed unless this is called again within `ttl`. The shim enforces
+    /// the lease even while the daemon is down. If the shim is unresponsive, the container is killed immediately.
     pub async fn lease(&self, id: &str, ttl: Duration) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
-        // By then the lease before this one has ended too.
+        // The previous lease has also expired by this deadline.
         let deadline = ttl.max(SIGNAL_TIMEOUT);
         let within = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let run_dir = self.run_dir(&entry.id);
         match timeout(deadline, send_request(&run_dir, &Request::Lease { within })).await {
             Err(_) => self.force_terminate(&entry).await.map(drop),
-            // The container has just ended.
+            // The container has just exited.
             Ok(Ok(_) | Err(CallError::Disconnected(_))) => Ok(()),
             Ok(Err(error)) => Err(call_error(&entry, error)),
         }
@@ -190,19 +192,19 @@ impl Engine {
 
     async fn send_signal(&self, entry: &Entry, signal: i32) -> Result<(), EngineError> {
         let run_dir = self.run_dir(&entry.id);
-        // A suspended process gets the signal when it goes on.
+        // Unpause first, because a frozen process cannot handle signals.
         self.resume(entry).await?;
         emit(&self.inner.events, entry, ContainerAction::Kill(signal));
         match send_request(&run_dir, &Request::Kill { signal }).await {
             Ok(_) => Ok(()),
-            // The container has just ended, so the signal is not needed.
+            // The container has just exited, so the signal is not needed.
             Err(CallError::Disconnected(error)) if error.kind() != ErrorKind::TimedOut => Ok(()),
             Err(error) => Err(call_error(entry, error)),
         }
     }
 
-    /// Sends the container `signal` or its stop signal, and kills it if it has not ended within `grace`. The default grace is
-    /// that of the specification, or else 10 s.
+    /// Sends `signal` or the container's stop signal, and kills the container if it has not exited within `grace`. The
+    /// grace period defaults to the spec's value, or 10 s.
     pub async fn stop(
         &self,
         id: &str,
@@ -248,11 +250,11 @@ impl Engine {
         self.force_terminate(entry).await
     }
 
-    /// Ends a container that its shim does not end. A shim that hangs is killed too, since it would keep the container's mounts
-    /// and never report the end.
+    /// Kills a container through its cgroup after the shim failed to stop it. An unresponsive shim is also killed,
+    /// because it would hold the container's mounts and never report the exit.
     async fn force_terminate(&self, entry: &Entry) -> Result<ExitStatus, EngineError> {
         let container = entry.name();
-        tracing::warn!(container, "a container was not ended by its shim: killing its cgroup");
+        tracing::warn!(container, "shim failed to stop container; killing its cgroup");
         let group = entry.record().plan.cgroup.clone();
         let killed = blocking(move || {
             cgroup::kill(&group);
@@ -261,17 +263,17 @@ impl Engine {
         killed.await?;
         let run_dir = self.run_dir(&entry.id);
         if timeout(SHIM_TIMEOUT, send_request(&run_dir, &Request::State)).await.is_err() {
-            tracing::warn!(container, "the shim of a container hangs: killing it");
+            tracing::warn!(container, "shim is not responding; killing it");
             entry.shim_hung.notify_one();
         }
         let result = timeout(KILL_TIMEOUT, wait_for_exit(entry)).await;
         result.unwrap_or_else(|_| {
-            let message = "its processes hang in the kernel: they were killed and do not end";
+            let message = "processes did not exit after SIGKILL and are stuck in the kernel";
             Err(EngineError::Shim { container, message: message.to_owned() })
         })
     }
 
-    /// Removes a container that does not run.
+    /// Removes a container that is not running.
     pub async fn remove(&self, id: &str, volumes: RemoveVolumes) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -289,9 +291,10 @@ impl Engine {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
             cgroup::remove(&cgroup::file_helper(&cgroup)).map_err(context("cgroup"))?;
-            // Without a record, the notes would mean that its volumes go too.
-            ignore_not_found(fs::remove_file(dir.join(file::VOLUMES))).map_err(context("notes"))?;
-            // The record is removed first. After a crash, the next start removes folders without a record.
+            // Remove the pending volume list first. Without a record, it would cause the volumes to be deleted.
+            ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
+                .map_err(context("pending volume list"))?;
+            // Remove the record next. After a crash, the next start removes directories without a record.
             ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
             removal::remove(&run_dir).map_err(context("run directory"))?;
             removal::remove(&dir).map_err(context("directory"))
@@ -309,7 +312,7 @@ impl Engine {
         if volumes == RemoveVolumes::Anonymous {
             for name in &record.anonymous_volumes {
                 match self.inner.volumes.remove(name).await {
-                    // Another container has it too, by `--volumes-from`.
+                    // The volume is missing, or is shared with another container through `--volumes-from`.
                     Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
                     other => other?,
                 }
@@ -335,13 +338,13 @@ fn ignore_not_found(result: std::io::Result<()>) -> std::io::Result<()> {
     }
 }
 
-/// The refusal of an operation that does not fit the container's phase.
+/// Returns the error for an operation that is invalid in the container's current phase.
 pub(super) fn invalid_state(entry: &Entry, operation: &'static str) -> EngineError {
     let container = entry.name();
     EngineError::InvalidState { container, state: entry.phase.borrow().as_str(), operation }
 }
 
-/// Turns an error of a request to the shim into one of the engine.
+/// Converts a shim request error into an engine error.
 pub(super) fn call_error(entry: &Entry, error: CallError) -> EngineError {
     let container = entry.name();
     match error {

@@ -1,12 +1,12 @@
-//! Finds the places where a container's binds would show files and folders of the host that it does not get.
+//! Computes the container paths to mask so that bind mounts do not expose hidden host paths.
 
 use std::path::{Path, PathBuf};
 
 use crate::plan::{MaskedPath, PlanMount};
 
-/// What to cover so that no bind of a folder shows one of `hidden`. A file that is bound by its own path was asked for, and a
-/// mount of its own at such a place stays. The engine's folder `root` may lie in a hidden one: its volumes are shown all the
-/// same. Blocks on the disk.
+/// Returns the paths to mask so that no directory bind mount exposes a path in `hidden`. Explicitly bound files and
+/// paths replaced by another mount are not masked. Volumes under the engine directory `root` remain visible even if
+/// `root` is inside a hidden path. Performs blocking I/O.
 pub fn masked_paths(mounts: &[PlanMount], hidden: &[PathBuf], root: &Path) -> Vec<MaskedPath> {
     if hidden.is_empty() {
         return Vec::new();
@@ -30,7 +30,7 @@ pub fn masked_paths(mounts: &[PlanMount], hidden: &[PathBuf], root: &Path) -> Ve
     masked
 }
 
-/// What hides `place` in a bind of the folder `source`; `None` if the bind does not show it.
+/// Returns the mask for `hidden_path` in a bind mount of the directory `source`, or `None` if the mount does not expose it.
 fn mask_for(source: &Path, target: &Path, hidden_path: &Path) -> Option<MaskedPath> {
     if source.starts_with(hidden_path) {
         return Some(MaskedPath { target: target.to_owned() });
@@ -76,7 +76,7 @@ mod tests {
         };
         let both = |prefix: &str| vec![format!("{prefix}/own"), format!("{prefix}/a.sock")];
         assert_eq!(targets(&[("run", "/x")]), both("/x"));
-        assert_eq!(targets(&[("link", "/x")]), both("/x"), "a link leads there too");
+        assert_eq!(targets(&[("link", "/x")]), both("/x"), "symlinked source should be resolved");
         assert_eq!(targets(&[("", "/x")]), both("/x/run"));
         assert_eq!(targets(&[("run/own/sub", "/x")]), ["/x"]);
         let unaffected = [("other", "/x"), ("run/own/b.sock", "/y"), ("run/a.sock", "/z")];

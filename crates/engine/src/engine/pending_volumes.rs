@@ -1,6 +1,8 @@
-//! Volumes of containers that are being created. Nobody else knows of a volume without a name, so it would stay for ever if the
-//! daemon were killed meanwhile. Their names are noted in the container's folder before they exist. The notes count only while
-//! the folder has no record.
+//! Tracks the anonymous volumes of containers that are being created.
+//!
+//! An anonymous volume is referenced only by its container, so it would leak if the daemon were killed during creation.
+//! Volume names are therefore recorded in the container directory before the volumes are created. The list applies only
+//! while the directory has no container record.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;
@@ -12,7 +14,7 @@ use crate::EngineError;
 use crate::plan::file;
 
 impl Engine {
-    /// Notes a volume that is about to be made for a container that has no record yet.
+    /// Records a volume that is about to be created for a container that has no record yet.
     pub(super) fn record_pending_volume(&self, id: &str, name: &str) -> Result<(), EngineError> {
         let dir = self.dir(id);
         let append = || {
@@ -21,17 +23,17 @@ impl Engine {
                 File::options().append(true).create(true).open(dir.join(file::VOLUMES))?;
             list.write_all(format!("{name}\n").as_bytes())
         };
-        swarm_disk::with_reserve(&dir, append).map_err(EngineError::io("note a volume"))
+        swarm_disk::with_reserve(&dir, append).map_err(EngineError::io("record pending volume"))
     }
 
-    /// Removes the volumes that were made for a container that was not finished, whose folder this is. Blocks on the disk.
+    /// Removes the volumes created for the incomplete container in `dir`. Performs blocking I/O.
     pub(super) fn remove_pending_volumes(&self, dir: &Path) {
         let names = fs::read_to_string(dir.join(file::VOLUMES)).unwrap_or_default();
         for name in names.lines() {
             match self.inner.volumes.remove_blocking(name) {
-                // It may have ended before it made the volume.
+                // The daemon may have exited before it created the volume.
                 Ok(()) | Err(EngineError::VolumeNotFound(_)) => {}
-                Err(error) => tracing::warn!(%error, "could not remove a volume of nobody"),
+                Err(error) => tracing::warn!(%error, "failed to remove orphaned anonymous volume"),
             }
         }
     }

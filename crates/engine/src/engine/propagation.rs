@@ -1,13 +1,13 @@
-//! Whether the host's mounts pass on what is mounted below them. A bind can share only what its source's mount does.
+//! Validates bind mount propagation. A bind mount can propagate mounts only if the host mount that contains its source does.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::spec::Propagation;
 
-/// Fails, in Docker's words, if the folder cannot be bound in this way.
+/// Fails with Docker's error message if `source` cannot be mounted with `propagation`.
 pub fn check(source: &Path, propagation: Propagation) -> Result<(), String> {
-    // A missing folder is refused elsewhere.
+    // A missing source is reported when the mounts are resolved.
     let Ok(path) = source.canonicalize() else { return Ok(()) };
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let Some(mount) = find_mount(&path, &table) else { return Ok(()) };
@@ -31,11 +31,11 @@ struct Mount {
     is_slave: bool,
 }
 
-/// The mount that has the path, by the table that the kernel gives (proc_pid_mountinfo(5)).
+/// Returns the mount that contains `path`, according to the mountinfo `table` (proc_pid_mountinfo(5)).
 fn find_mount(path: &Path, table: &str) -> Option<Mount> {
     let candidates =
         table.lines().filter_map(parse_mount).filter(|mount| path.starts_with(&mount.mount_point));
-    // Of several at one place, the last one is on top.
+    // Among mounts on the same mount point, the last entry is the topmost.
     candidates.max_by_key(|mount| mount.mount_point.components().count())
 }
 
@@ -43,7 +43,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
     let (head, _) = line.split_once(" - ")?;
     let mut fields = head.split(' ').skip(4);
     let mount_point = fields.next()?;
-    // Letters that would end the field are octal numbers.
+    // Whitespace and backslashes are escaped as octal sequences.
     let mount_point = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .iter()
         .fold(mount_point.to_owned(), |mount_point, (escape, ch)| mount_point.replace(escape, ch));

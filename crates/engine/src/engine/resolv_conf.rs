@@ -1,4 +1,4 @@
-//! Updates the resolv.conf(5) of running containers when that of the host changes.
+//! Updates the resolv.conf(5) of running containers when the host's file changes.
 
 use std::fs;
 use std::io;
@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::{Engine, Phase};
 
-/// The host's file.
+/// Path of the host's file.
 pub(super) const HOST_PATH: &str = "/etc/resolv.conf";
-/// The file's name in a container's folder.
+/// File name within a container directory.
 pub(super) const FILE_NAME: &str = "resolv.conf";
-/// Time between two checks of the host's file.
+/// Interval between checks of the host's file.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Engine {
@@ -27,7 +27,7 @@ impl Engine {
                 let engine = Self { inner };
                 let result = tokio::task::spawn_blocking(move || engine.sync_resolv_conf()).await;
                 if let Ok(Err(error)) = result {
-                    tracing::debug!(%error, "could not update the resolv.conf of a container");
+                    tracing::debug!(%error, "failed to update container resolv.conf");
                 }
             }
         }));
@@ -44,13 +44,14 @@ impl Engine {
     }
 }
 
-/// Copies the host's file unless the container has changed its file later. Writes in place, because the file is mounted.
+/// Copies the host's file unless the container's copy was modified more recently. Writes in place because the file is
+/// bind-mounted.
 fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
     let modified = match fs::metadata(copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
-    // A file that was put back from a copy was written long ago, and so may be the one that a changed link leads to.
+    // Compare ctimes, because a file restored from a backup or the new target of a symlink can have an old mtime.
     let changes = [fs::metadata(host)?, fs::symlink_metadata(host)?];
     if changes.iter().any(|file| (file.ctime(), file.ctime_nsec()) > modified) {
         fs::write(copy, fs::read(host)?)?;
@@ -73,15 +74,15 @@ mod tests {
             fs::File::options().write(true).open(path).unwrap().set_modified(time).unwrap();
         };
         let (second, now) = (Duration::from_secs(1), SystemTime::now());
-        // As it is when a VPN has ended.
-        write(&host, "put back", now - 1000 * second);
+        // Simulate a VPN client restoring the original file.
+        write(&host, "restored", now - 1000 * second);
         sync_file(&host, &copy).unwrap();
-        assert!(!copy.exists(), "the container is gone");
+        assert!(!copy.exists(), "file of a removed container should not be created");
         write(&copy, "old", now - 9 * second);
         sync_file(&host, &copy).unwrap();
-        assert_eq!(fs::read_to_string(&copy).unwrap(), "put back");
-        write(&copy, "its own", now + 9 * second);
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "restored");
+        write(&copy, "custom", now + 9 * second);
         sync_file(&host, &copy).unwrap();
-        assert_eq!(fs::read_to_string(&copy).unwrap(), "its own");
+        assert_eq!(fs::read_to_string(&copy).unwrap(), "custom");
     }
 }

@@ -1,4 +1,5 @@
-//! Combines a specification with its image by Docker's rules: command, environment, health check, signals and limits.
+//! Merges a container spec with its image config according to Docker's rules: command, environment, health check,
+//! signals and limits.
 
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
@@ -12,11 +13,10 @@ use crate::profile::device::normalize_access;
 use crate::spec::{ContainerSpec, Healthcheck, MountKind, Ulimit};
 use crate::ulimit;
 
-/// The search path for images without one.
+/// Default `PATH` for images that do not set one.
 pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The command line, which is the entrypoint followed by the command. An entrypoint in the specification discards the image's
-/// command.
+/// Returns the command line: the entrypoint followed by the command. An entrypoint in the spec discards the image's command.
 pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, String> {
     let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image.entrypoint);
     let cmd = if !spec.cmd.is_empty() {
@@ -30,7 +30,7 @@ pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, St
     if args.is_empty() { Err("no command specified".to_owned()) } else { Ok(args) }
 }
 
-/// The working directory, which must be an absolute path. The default is the root.
+/// Returns the working directory, which must be absolute and defaults to `/`.
 pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, String> {
     match spec.workdir.as_ref().unwrap_or(&image.working_dir).as_str() {
         "" => Ok("/".to_owned()),
@@ -39,13 +39,13 @@ pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, Stri
     }
 }
 
-/// The environment. Variables of the specification replace those of the image, and a name without a value removes one.
+/// Returns the environment. Spec variables override image variables, and a name without a value unsets the variable.
 pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<String> {
     let mut defaults = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
     if spec.tty {
         defaults.push("TERM=xterm".to_owned());
     }
-    // There may be very many: looking for each one among all others would take minutes.
+    // Index by name, because a linear search could take minutes for a very large environment.
     let mut indexes = HashMap::new();
     let mut env: Vec<Option<&String>> = Vec::new();
     for entry in defaults.iter().chain(&image.env).chain(&spec.env) {
@@ -59,7 +59,7 @@ pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<Str
     env.into_iter().flatten().cloned().collect()
 }
 
-/// The health check that applies. `None` if there is none or it is disabled.
+/// Returns the effective health check, or `None` if there is none or it is disabled.
 pub fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<Healthcheck> {
     let inherited = image.healthcheck.as_ref().map(Healthcheck::from);
     let mut check = match (&spec.healthcheck, inherited) {
@@ -85,7 +85,7 @@ fn merge_healthcheck(custom: &Healthcheck, base: Healthcheck) -> Healthcheck {
     }
 }
 
-/// Parses the number or name of a signal. `SIG` may be omitted.
+/// Parses a signal number or name. The `SIG` prefix is optional.
 pub fn signal(text: &str) -> Result<i32, String> {
     let unknown = || format!("unknown signal \"{}\"", excerpt(text));
     if let Ok(number) = text.parse::<i32>() {
@@ -104,20 +104,23 @@ pub fn signal(text: &str) -> Result<i32, String> {
     signal.map(|signal| signal as i32).map_err(|_| unknown())
 }
 
-/// Fails if the specification is invalid or asks for something that is not built.
+/// Validates the spec. Fails if it is invalid or requests an unsupported feature.
 pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
     for device in &spec.devices {
         if normalize_access(&device.access).is_none() {
             let (mode, path) = (&device.access, device.source.display());
-            return Err(format!("invalid access {mode:?} to device {path}: want letters of rwm"));
+            return Err(format!(
+                "invalid access mode {mode:?} for device {path}: expected a combination of r, w \
+                 and m"
+            ));
         }
         let is_device = std::fs::metadata(&device.source)
             .is_ok_and(|meta| meta.rdev() != 0 && !meta.is_dir() && !meta.is_file());
         if !is_device {
-            return Err(format!("{} is no device of this node", device.source.display()));
+            return Err(format!("{} is not a device on this node", device.source.display()));
         }
         if !device.target.starts_with("/dev") {
-            return Err(format!("device {} must be below /dev", device.target.display()));
+            return Err(format!("device {} must be under /dev", device.target.display()));
         }
     }
     if let Some(profile) = &spec.apparmor {
@@ -130,7 +133,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
     }
     if let Some(limit) = spec.ulimits.iter().find(|limit| limit.soft > limit.hard) {
         let Ulimit { name, soft, hard } = limit;
-        return Err(format!("ulimit {name}: the soft limit {soft} is above the hard one, {hard}"));
+        return Err(format!("invalid ulimit {name}: soft limit {soft} exceeds hard limit {hard}"));
     }
     crate::shim::check_sysctls(&spec.sysctls)?;
     for mount in &spec.mounts {
@@ -142,7 +145,7 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
             propagation::check(source, *propagation)?;
             if propagation.is_shared() && !recursive {
                 return Err(format!(
-                    "a shared bind on {target} without what is below is not built"
+                    "non-recursive bind mount on {target} does not support shared propagation"
                 ));
             }
         }
@@ -162,8 +165,8 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
     }
 }
 
-/// The capabilities that the container keeps. If the host cannot restrict devices, containers may create device nodes only if the
-/// specification explicitly permits this.
+/// Returns the container's capabilities. If the host cannot restrict devices, `CAP_MKNOD` is dropped unless the spec
+/// explicitly adds it.
 pub fn capabilities(spec: &ContainerSpec, devices_limited: bool) -> Result<Vec<String>, String> {
     if spec.privileged {
         return Ok(profile::available_capabilities());
@@ -256,9 +259,9 @@ mod tests {
             validate(&spec).err().unwrap_or_default()
         };
         assert_eq!(device("/dev/null", "/dev/nothing", "rw"), "");
-        assert!(device("/dev/null", "/dev/nothing", "x").contains("letters of rwm"));
-        assert!(device("/dev/null", "/etc/nothing", "r").contains("must be below /dev"));
-        assert!(device("/etc/passwd", "/dev/x", "r").contains("no device of this node"));
+        assert!(device("/dev/null", "/dev/nothing", "x").contains("combination of r, w and m"));
+        assert!(device("/dev/null", "/etc/nothing", "r").contains("must be under /dev"));
+        assert!(device("/etc/passwd", "/dev/x", "r").contains("not a device on this node"));
     }
 
     #[test]

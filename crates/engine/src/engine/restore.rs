@@ -1,4 +1,4 @@
-//! Takes over the containers of an earlier engine, and watches each live container until it ends.
+//! Live restore: recovers containers after an engine restart, and monitors each live container until it exits.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ use crate::state::{Record, now};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
 
-/// The exit code of a container whose end was not observed.
+/// Exit code of a container if its exit was not observed.
 const UNKNOWN_EXIT_CODE: i32 = 255;
 
 impl Engine {
@@ -37,19 +37,19 @@ impl Engine {
         Ok(())
     }
 
-    /// Reads the record in one of the containers' folders. Foreign folders and damaged records are logged and ignored, so that
-    /// the engine still starts. If the disk cannot be read, it fails, because the container may be running.
+    /// Loads the record in a container directory. Unrelated directories and corrupt records are logged and skipped so
+    /// that the engine can still start. Fails on I/O errors, because the container may be running.
     fn load_record(&self, path: &Path) -> Result<Option<Record>, EngineError> {
         let location = path.display();
         let id = path.file_name().and_then(OsStr::to_str).filter(|name| is_container_id(name));
         let Some(id) = id else {
-            tracing::warn!("{location} is no container's folder and is ignored");
+            tracing::warn!("ignoring {location}: not a container directory");
             return Ok(None);
         };
         let file = path.join(file::RECORD);
         let text = match std::fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotADirectory => {
-                tracing::warn!("{location} is no container's folder and is ignored");
+                tracing::warn!("ignoring {location}: not a container directory");
                 return Ok(None);
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -57,7 +57,7 @@ impl Engine {
                 self.kill_orphan(id);
                 self.remove_pending_volumes(path);
                 if let Err(error) = removal::remove(path) {
-                    tracing::warn!(%error, "could not remove the unfinished container {location}");
+                    tracing::warn!(%error, "failed to remove incomplete container {location}");
                 }
                 return Ok(None);
             }
@@ -68,7 +68,7 @@ impl Engine {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    "{} is damaged: ended its container, the folder stays",
+                    "{} is corrupt; killing the container and keeping its directory",
                     file.display()
                 );
                 self.kill_orphan(id);
@@ -77,20 +77,20 @@ impl Engine {
         }
     }
 
-    /// Ends a container that has no readable record. Blocks until its processes are gone.
+    /// Kills a container that has no readable record. Blocks until its processes have exited.
     fn kill_orphan(&self, id: &str) {
         let group = self.cgroup(id);
         cgroup::kill(&group);
         if let Err(error) = cgroup::remove(&group) {
-            tracing::warn!(%error, "could not remove the cgroup {group}");
+            tracing::warn!(%error, "failed to remove cgroup {group}");
         }
-        // A reboot may have removed the folder.
+        // A reboot may already have removed the directory.
         let _ = std::fs::remove_dir_all(self.run_dir(id));
     }
 
     async fn restore_container(&self, record: Record) {
         let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
-        // Records of earlier versions have the names in the specification alone.
+        // Records written by earlier versions list volume names only in the spec.
         let named = record.spec.mounts.iter().filter_map(|mount| match &mount.kind {
             MountKind::Volume { name, .. } if !name.is_empty() => Some(name),
             _ => None,
@@ -100,12 +100,12 @@ impl Engine {
         }
         let state = match retry_transient(|| send_request(&run_dir, &Request::State)).await {
             Ok(Response::State(state)) => Some(state),
-            // Without a shim, the container has ended. The shim may have written the exit status.
+            // Without a shim, the container has exited. The shim may have written the exit status.
             _ => {
                 if let Ok(call) = ShimCall::open(&run_dir, &Request::Wait).await {
                     tracing::warn!(
                         container = record.name,
-                        "the shim of a container does not answer: killing both"
+                        "shim is not responding; killing the shim and its container"
                     );
                     call.kill_shim();
                 }
@@ -120,7 +120,7 @@ impl Engine {
             Some(_) => Phase::Created,
             None if record.spec.owner == Owner::User && !record.was_set_up => Phase::Created,
             None => {
-                // A restart of the node empties the folder of all containers.
+                // A reboot removes the runtime directories of all containers.
                 let node_restarted = !tokio::fs::try_exists(&run_dir).await.unwrap_or(true);
                 let status =
                     read_exit_status(dir, run_dir.clone(), record.plan.cgroup.clone()).await;
@@ -156,7 +156,7 @@ impl Engine {
         table.by_id.insert(id, entry);
     }
 
-    /// Watches a live container until it ends or the engine is dropped.
+    /// Monitors a live container until it exits or the engine is dropped.
     pub(super) fn watch(&self, entry: Arc<Entry>) {
         let (dir, run_dir) = (self.dir(&entry.id), self.run_dir(&entry.id));
         let (closed, events) = (self.inner.closed.clone(), self.inner.events.clone());
@@ -169,8 +169,8 @@ impl Engine {
     }
 }
 
-/// Whether an earlier daemon was killed before a shim had set up a task's container. Nothing has run in it, and it can be created
-/// again.
+/// Returns whether the previous daemon was killed before a shim set up this task container. Such a container never ran
+/// and can be created again.
 async fn is_unfinished(record: &Record, dir: &Path, run_dir: &Path) -> bool {
     let is_missing =
         async |path: PathBuf| tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists);
@@ -189,7 +189,7 @@ async fn monitor_exit(
 ) {
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
-            // The answer and the end of the connection both mean that the container has ended. The exit file has the details.
+            // Both a response and a closed connection indicate an exit. The details are in the exit file.
             _ = call.next() => {}
             () = entry.shim_hung.notified() => call.kill_shim(),
         }
@@ -204,16 +204,16 @@ async fn monitor_exit(
     if status.oom_killed {
         emit(events, entry, ContainerAction::OutOfMemory);
     }
-    // The phase changes first, so that a change of the health state never comes before the reason for it, and whoever is told of
-    // the end finds it.
+    // Update the phase first, so that the health state never changes before its cause and event subscribers observe the
+    // exited phase.
     entry.phase.send_replace(Phase::Exited(status.clone()));
     emit(events, entry, ContainerAction::Die(status.code));
     entry.last_exit.send_replace(Some(status));
     entry.health.send_replace(crate::HealthState::None);
 }
 
-/// The exit status of a container that has no shim any more. If the shim has left none, the container's processes are killed, and
-/// the status says why.
+/// Returns the exit status of a container after its shim has exited. If the shim wrote no status, kills the container's
+/// processes and returns a status that describes the cause.
 async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> ExitStatus {
     let path = dir.join(file::EXIT);
     if let Ok(text) = retry_transient(|| async { Ok(tokio::fs::read(&path).await?) }).await
@@ -228,21 +228,21 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
         let reason = if rebooted { "the node was restarted" } else { "its shim was killed" };
         let status = unknown_exit(reason.to_owned());
         if let Err(error) = write_exit(&dir, &status) {
-            // The next start determines the status again.
-            tracing::warn!(dir = %dir.display(), %error, "could not write an exit status");
+            // The status is determined again at the next daemon start.
+            tracing::warn!(dir = %dir.display(), %error, "failed to write exit status");
         }
         Ok(status)
     });
     result.await.unwrap_or_else(|error| unknown_exit(error.to_string()))
 }
 
-/// The status of a container whose end was not observed.
+/// Returns the status for a container with an unobserved exit.
 fn unknown_exit(reason: String) -> ExitStatus {
     let (code, finished_at) = (UNKNOWN_EXIT_CODE, now());
     ExitStatus { code, finished_at, error: Some(reason), ..ExitStatus::default() }
 }
 
-/// Whether this is an id that `create` can have made: 64 hexadecimal digits.
+/// Returns whether `name` is a valid container ID: 64 lowercase hexadecimal digits.
 fn is_container_id(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }

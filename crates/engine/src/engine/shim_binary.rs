@@ -1,8 +1,9 @@
-//! A protected copy of the shim's program.
+//! A read-only copy of the shim binary.
 //!
-//! A process of a container can open the program that set it up, for example with a script whose interpreter is `/proc/self/exe`.
-//! If this were the host's file, the container could change its mode and later its content. Therefore shims run a copy on a
-//! read-only file system in memory, which is mounted nowhere. Each daemon makes one copy, which exists as long as a shim runs it.
+//! A container process can open the binary that set it up, for example through a script with `/proc/self/exe` as its
+//! interpreter. If that were the host's file, the container could change its mode and later its content. Shims therefore
+//! run from a copy on a read-only tmpfs that is not attached to any mount point. Each daemon creates one copy, which
+//! exists as long as a shim is running from it.
 
 use std::fs::File;
 use std::io;
@@ -17,22 +18,22 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, fspick,
 };
 
-/// The copy's name, which the host's list of processes shows.
+/// File name of the copy, which appears in the host's process list.
 const NAME: &str = "swarmd-shim";
 
-/// How long other processes may keep the copy open. Starting a process takes milliseconds.
+/// Maximum time to wait for other processes to close the copy. Spawning a process takes milliseconds.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two attempts.
+/// Delay between remount attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// A program that can run but not be changed.
+/// A binary that can be executed but not modified.
 #[derive(Debug)]
 pub struct ShimBinary {
     file: OwnedFd,
 }
 
 impl ShimBinary {
-    /// Copies the program at `path`.
+    /// Copies the binary at `path`.
     pub fn copy_from(path: &Path) -> io::Result<Self> {
         let mut source = File::open(path)?;
         let tmpfs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -41,7 +42,7 @@ impl ShimBinary {
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
         let root = fsmount(&tmpfs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        // Only root can read and run the copy, so that other users of a container cannot.
+        // Restrict the copy to root so that other users in a container cannot read or execute it.
         let copy = openat(&root, NAME, flags, Mode::RUSR | Mode::XUSR)?;
         io::copy(&mut source, &mut File::from(copy))?;
         remount_read_only(&root)?;
@@ -49,18 +50,18 @@ impl ShimBinary {
         Ok(Self { file })
     }
 
-    /// The path for child processes of this process.
+    /// Returns a path to the copy that is valid in this process and its children.
     pub fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
     }
 }
 
-/// Makes the file system read-only. This may have to wait, because processes that other threads are starting inherit the copy's
-/// writable descriptor until they execute their own programs.
+/// Remounts the filesystem read-only. Retries while it is busy, because processes spawned by other threads inherit the
+/// copy's writable descriptor until they call `exec`.
 fn remount_read_only(root: &OwnedFd) -> io::Result<()> {
     let deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
-        // After a failure, the context cannot be used again.
+        // A filesystem context cannot be reused after a failure.
         let flags = FsPickFlags::FSPICK_EMPTY_PATH | FsPickFlags::FSPICK_CLOEXEC;
         let context = fspick(root, "", flags)?;
         fsconfig_set_flag(&context, "ro")?;
@@ -80,9 +81,9 @@ mod tests {
 
     #[test]
     fn copy_is_executable_and_immutable() {
-        // SAFETY: takes nothing and cannot fail.
+        // SAFETY: `geteuid` takes no arguments and cannot fail.
         if unsafe { libc::geteuid() } != 0 {
-            println!("skipped: needs root");
+            println!("skipped: requires root");
             return;
         }
         let original = Path::new("/bin/true");
@@ -103,9 +104,9 @@ mod tests {
 
     #[test]
     fn copy_succeeds_during_concurrent_forks() {
-        // SAFETY: takes nothing and cannot fail.
+        // SAFETY: `geteuid` takes no arguments and cannot fail.
         if unsafe { libc::geteuid() } != 0 {
-            println!("skipped: needs root");
+            println!("skipped: requires root");
             return;
         }
         let original = Path::new("/bin/true");
@@ -116,10 +117,9 @@ mod tests {
                 }
             });
             while !copies.is_finished() {
-                // SAFETY: the child only waits a little, as one does that is about to execute
-                // something, and ends.
+                // SAFETY: the child only sleeps briefly, to simulate the time before `exec`, and then exits.
                 match unsafe { nix::unistd::fork() }.unwrap() {
-                    // SAFETY: both take a number and may be called after a fork.
+                    // SAFETY: both functions take only an integer and may be called after `fork`.
                     nix::unistd::ForkResult::Child => unsafe {
                         libc::usleep(2000);
                         libc::_exit(0)

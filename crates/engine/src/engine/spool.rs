@@ -1,4 +1,4 @@
-//! Keeps output for a reader who is slower than its writer: a little in memory, the rest in a file without a name.
+//! Output buffer for slow readers. Data is held in memory up to a limit and then spills to an anonymous temporary file.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,28 +16,28 @@ use tokio::time::timeout;
 
 use crate::log::LogStream;
 
-/// Bytes in memory: what a listener may be behind for a moment without an effect on the disk.
+/// Maximum number of bytes buffered in memory before spilling to disk.
 const MAX_MEMORY: usize = 1 << 20;
-/// How long the writer waits for a reader who is that far behind. One who reads all the time takes a piece much sooner, and the
-/// writer goes on at his pace; for others it goes on without them.
+/// Maximum time that the writer waits for buffer space. An active reader frees space much sooner and thereby paces the
+/// writer. Otherwise, the data spills to disk.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(10);
-/// Bytes in the file before those of each piece: its stream, and its length.
+/// Size of the header before each chunk in the file: the stream ID and the length.
 const HEADER_LEN: usize = 5;
-/// A listener who is further behind is cut off: one that has stopped reading must not fill the disk.
+/// Maximum backlog in bytes. A reader that exceeds it is disconnected so that it cannot fill the disk.
 const MAX_BACKLOG: u64 = 1 << 30;
-/// Bytes that were read are given back to the disk in pieces of this size.
+/// Number of consumed bytes after which their disk space is released.
 const PUNCH_HOLE_SIZE: u64 = 16 << 20;
 
-/// Bytes of one stream.
+/// A chunk of output from one stream.
 type Chunk = (LogStream, Bytes);
 
-/// A queue with one writer and one reader.
+/// A single-producer, single-consumer output queue.
 #[derive(Default)]
 pub struct Spool {
     queue: Mutex<Queue>,
-    /// Told after each change.
+    /// Notified when a chunk is added or the spool is closed.
     changed: Notify,
-    /// Told when the reader has taken a piece.
+    /// Notified when the reader consumes a chunk.
     consumed: Notify,
 }
 
@@ -45,7 +45,7 @@ pub struct Spool {
 struct Queue {
     memory: VecDeque<Chunk>,
     bytes: usize,
-    /// What came after all that is in memory.
+    /// Chunks that follow the chunks in memory.
     file: Option<Overflow>,
     is_closed: bool,
 }
@@ -54,26 +54,27 @@ struct Overflow {
     file: Arc<File>,
     read: u64,
     written: u64,
-    /// Bytes that the disk has back.
+    /// Offset up to which disk space has been released.
     punched: u64,
 }
 
 impl Spool {
-    /// Adds a piece. The file is made in `dir`. Returns false if it cannot be kept: then the reader gets what came before it, and
-    /// no more, because the writer must go on.
+    /// Appends a chunk, creating the overflow file in `dir` if necessary. If the chunk cannot be stored, closes the
+    /// spool instead of blocking the writer and returns `false`. The reader still receives all earlier chunks.
     pub async fn push(&self, dir: &Path, stream: LogStream, bytes: Bytes) -> bool {
-        // If there is no room by then, the piece goes to the disk.
+        // On timeout, the chunk spills to disk.
         let _ = timeout(BACKPRESSURE_TIMEOUT, self.wait_for_capacity(bytes.len())).await;
         let result = self.try_push(dir, stream, &bytes).await;
         if let Err(error) = &result {
-            tracing::warn!(%error, "cut off a listener who is too slow for a container's output");
+            tracing::warn!(%error,
+                "disconnecting attached client that is too slow to read container output");
             self.close().await;
         }
         self.changed.notify_one();
         result.is_ok()
     }
 
-    /// Waits for room in memory, unless the reader is so far behind that pieces go to the disk.
+    /// Waits for space in memory, unless chunks are already spilling to disk.
     async fn wait_for_capacity(&self, length: usize) {
         loop {
             let queue = self.queue.lock().await;
@@ -99,7 +100,7 @@ impl Spool {
         }
         let Some(overflow) = &mut queue.file else { return Ok(()) };
         if overflow.written - overflow.read > MAX_BACKLOG {
-            return Err(io::Error::other(format!("{MAX_BACKLOG} bytes were not read yet")));
+            return Err(io::Error::other(format!("unread output exceeds {MAX_BACKLOG} bytes")));
         }
         let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
         record.push(stream as u8);
@@ -116,13 +117,13 @@ impl Spool {
         Ok(())
     }
 
-    /// Says that nothing more comes.
+    /// Marks the end of the output.
     pub async fn close(&self) {
         self.queue.lock().await.is_closed = true;
         self.changed.notify_one();
     }
 
-    /// Waits for the next piece. `None` after the last one.
+    /// Waits for the next chunk. Returns `None` after the last chunk.
     pub async fn next(&self) -> Option<Chunk> {
         loop {
             {
@@ -169,11 +170,11 @@ impl Queue {
             let (file, from, length) =
                 (overflow.file.clone(), overflow.punched, overflow.read - overflow.punched);
             overflow.punched = overflow.read;
-            // Where the file system cannot do this, the file is given back as a whole at the end.
+            // If the filesystem cannot punch holes, the space is released when the file is closed.
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             let _ = blocking(move || Ok(fallocate(&*file, flags, from, length)?)).await;
         }
-        // What the disk has lost cannot be given.
+        // Chunks that cannot be read from disk are lost.
         chunk.ok()
     }
 }
@@ -201,7 +202,7 @@ mod tests {
             let (stream, bytes) = spool.next().await.unwrap();
             assert_eq!((stream == LogStream::Stderr, bytes), (n % 2 == 1, chunk(n)));
         }
-        assert!(spool.queue.lock().await.file.is_none(), "it is in memory again");
+        assert!(spool.queue.lock().await.file.is_none(), "spool should return to memory buffering");
         assert!(spool.push(dir.path(), LogStream::Stdout, chunk(99)).await);
         spool.close().await;
         assert_eq!((spool.next().await.unwrap().1, spool.next().await), (chunk(99), None));

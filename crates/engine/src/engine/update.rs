@@ -1,4 +1,4 @@
-//! Changes containers that exist: their names, their limits, what their owners keep with them. Suspends them.
+//! Updates to existing containers: rename, resource limits, owner data, pause and terminal size.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::wire::{Request, TerminalSize};
 use crate::{EngineError, Phase};
 
 impl Engine {
-    /// Gives a container another name.
+    /// Renames a container.
     pub async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -32,7 +32,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Has the engine keep this for the container's owner, who finds it in [`crate::ContainerState::kept`].
+    /// Stores opaque metadata for the container's owner, available from [`crate::ContainerState::metadata`].
     pub async fn set_metadata(
         &self,
         id: &str,
@@ -43,7 +43,7 @@ impl Engine {
         self.update_record(&entry, |record| record.metadata = metadata).await
     }
 
-    /// Gives a container other limits, also while it runs.
+    /// Updates a container's resource limits, including while it is running.
     pub async fn update_resources(
         &self,
         id: &str,
@@ -54,7 +54,7 @@ impl Engine {
         if entry.is_set_up() {
             let mut plan = entry.record().edited_plan();
             plan.resources.clone_from(&resources);
-            let context = EngineError::io(format!("change the limits of {}", entry.name()));
+            let context = EngineError::io(format!("update resource limits of {}", entry.name()));
             blocking(move || running::apply_limits(&plan).map_err(context)).await?;
         }
         let change = |record: &mut Record| {
@@ -66,7 +66,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Changes the record of a container, on the disk first.
+    /// Updates a container's record, first on disk and then in memory.
     async fn update_record(
         &self,
         entry: &Entry,
@@ -82,11 +82,11 @@ impl Engine {
 
     pub(super) async fn write_record(&self, record: Arc<Record>) -> Result<(), EngineError> {
         let dir = self.dir(&record.id);
-        let context = EngineError::io(format!("write the record of {}", record.name));
+        let context = EngineError::io(format!("write record of {}", record.name));
         blocking(move || save_record(&record, &dir).map_err(context)).await
     }
 
-    /// Suspends all processes of a running container.
+    /// Pauses all processes of a running container.
     pub async fn pause(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -98,7 +98,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Lets the processes of a suspended container go on.
+    /// Unpauses a paused container.
     pub async fn unpause(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.entry(id)?;
         if !entry.live().is_paused {
@@ -107,7 +107,7 @@ impl Engine {
         self.resume(&entry).await
     }
 
-    /// Lets a container go on if it is suspended.
+    /// Unpauses the container if it is paused.
     pub(super) async fn resume(&self, entry: &Entry) -> Result<(), EngineError> {
         if entry.live().is_paused {
             self.freeze(entry, false).await?;
@@ -117,14 +117,14 @@ impl Engine {
     }
 
     async fn freeze(&self, entry: &Entry, is_frozen: bool) -> Result<(), EngineError> {
-        let (group, context) = (entry.record().plan.cgroup.clone(), "suspend a container");
+        let (group, context) = (entry.record().plan.cgroup.clone(), "freeze or thaw container");
         let freeze = move || running::freeze(&group, is_frozen).map_err(EngineError::io(context));
         blocking(freeze).await?;
         entry.live().is_paused = is_frozen;
         Ok(())
     }
 
-    /// Gives the terminal of a container another size.
+    /// Resizes the container's terminal.
     pub async fn resize(&self, id: &str, size: TerminalSize) -> Result<(), EngineError> {
         let entry = self.running_entry(id)?;
         let result = send_request(&self.run_dir(&entry.id), &Request::Resize(size)).await;

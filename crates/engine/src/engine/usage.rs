@@ -1,4 +1,4 @@
-//! Measures containers: memory, CPU, disk space, network traffic and processes.
+//! Container statistics: memory, CPU, disk usage, network traffic and processes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use crate::cgroup::usage::{self, Usage};
 use crate::disk_usage::{scan_permit, size_of};
 use crate::{ContainerState, EngineError, NetworkMode};
 
-/// The traffic of a network interface.
+/// Traffic counters of a network interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub received: Counters,
     pub sent: Counters,
 }
 
-/// The traffic in one direction.
+/// Traffic counters for one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters {
     pub bytes: u64,
@@ -25,32 +25,32 @@ pub struct Counters {
     pub dropped: u64,
 }
 
-/// What a container has used so far, in the few numbers that are compared every few seconds.
+/// A compact resource usage sample, collected every few seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sample {
     pub cpu: Duration,
-    /// Bytes of memory that the kernel cannot take back at will.
+    /// Working set in bytes, excluding reclaimable memory.
     pub memory: u64,
-    /// Bytes by its own network interfaces.
+    /// Bytes received on the container's own network interfaces.
     pub received: u64,
     pub sent: u64,
 }
 
-/// The flag of a process that has begun to end (`include/linux/sched.h`).
+/// Process flag that is set once a process starts exiting (`include/linux/sched.h`).
 const PF_EXITING: u32 = 0x4;
 
 impl Engine {
-    /// What the container uses at the moment.
+    /// Returns the container's current resource usage.
     pub async fn usage(&self, id: &str) -> Result<Usage, EngineError> {
         let group = self.entry(id)?.record().plan.cgroup.clone();
         blocking(move || Ok(usage::usage(&group))).await
     }
 
-    /// Measures these containers, in their order. It is made for hundreds of them at a time.
+    /// Samples the containers, in order. Designed for batches of hundreds of containers.
     pub async fn samples(&self, containers: &[ContainerState]) -> Result<Vec<Sample>, EngineError> {
         let source = |container: &ContainerState| {
             let plan = container.plan();
-            // The interfaces of the host are no container's.
+            // Host interfaces are not attributed to a container.
             let has_netns = !matches!(plan.network, NetworkMode::Host);
             (plan.cgroup.clone(), container.pid.filter(|_| has_netns))
         };
@@ -66,29 +66,30 @@ impl Engine {
         .await
     }
 
-    /// The disk space of the files that the container has changed, in bytes. Volumes do not count.
+    /// Returns the disk usage of the container's writable layer in bytes, excluding volumes.
     pub async fn writable_layer_size(&self, id: &str) -> Result<u64, EngineError> {
         let upper = self.entry(id)?.record().plan.dir.join("upper");
         let permit = scan_permit().await;
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            size_of(&upper).map_err(EngineError::io("measure a container"))
+            size_of(&upper).map_err(EngineError::io("measure container disk usage"))
         })
         .await
     }
 
-    /// The host's ids of a container's processes.
+    /// Returns the host PIDs of a container's processes.
     pub async fn processes(&self, id: &str) -> Result<Vec<i32>, EngineError> {
         let group = self.entry(id)?.record().plan.cgroup.clone();
         blocking(move || Ok(usage::processes(&group))).await
     }
 
-    /// The container that a process of the host belongs to, by its cgroups, which it cannot leave. Fails if the process has
-    /// ended.
+    /// Returns the container that a host process belongs to, based on its cgroups, which it cannot leave. Fails if the
+    /// process has exited.
     pub async fn find_by_pid(&self, pid: i32) -> io::Result<Option<ContainerState>> {
         let groups = tokio::fs::read_to_string(format!("/proc/{pid}/cgroup")).await?;
-        // Linux shows one that ends as if it were in no group. This is asked last, as nothing that ends comes back.
+        // Linux reports an exiting process as being in no cgroup. Check this after reading the cgroups, because exiting
+        // is irreversible.
         let stat = tokio::fs::read_to_string(format!("/proc/{pid}/stat")).await?;
         if is_exiting(&stat) {
             return Err(io::ErrorKind::NotFound.into());
@@ -98,20 +99,21 @@ impl Engine {
         Ok(entry.map(|entry| entry.state()))
     }
 
-    /// The traffic of the container's network interfaces by their names. Empty if it does not run.
+    /// Returns the container's traffic counters by interface name. Empty if the container is not running.
     pub async fn traffic(&self, id: &str) -> Result<BTreeMap<String, Traffic>, EngineError> {
         let Some(pid) = self.entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
         blocking(move || Ok(read_traffic(pid))).await
     }
 }
 
-/// The traffic of the network interfaces that a process sees, by their names. Empty if it has ended. Blocks.
+/// Returns the traffic counters by interface name for the network namespace of `pid`. Empty if the process has exited.
+/// Performs blocking I/O.
 pub fn read_traffic(pid: i32) -> BTreeMap<String, Traffic> {
     let text = fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
     text.lines().filter_map(parse_interface).collect()
 }
 
-/// Bytes that were received and sent, without those that a container sends to itself.
+/// Returns the total bytes received and sent, excluding loopback traffic.
 fn total_bytes(interfaces: &BTreeMap<String, Traffic>) -> (u64, u64) {
     let external = interfaces.iter().filter(|(name, _)| *name != "lo");
     external.fold((0, 0), |(received, sent), (_, traffic)| {
@@ -119,14 +121,15 @@ fn total_bytes(interfaces: &BTreeMap<String, Traffic>) -> (u64, u64) {
     })
 }
 
-/// Whether a process has begun to end, by its `/proc/PID/stat`: the flags are the seventh field after its name in brackets.
+/// Returns whether a process is exiting. In `/proc/PID/stat`, the flags are the seventh field after the parenthesized
+/// command name.
 fn is_exiting(stat: &str) -> bool {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let flags = fields.split_whitespace().nth(6).and_then(|flags| flags.parse::<u32>().ok());
     flags.is_none_or(|flags| flags & PF_EXITING != 0)
 }
 
-/// Parses `eth0: 1 2 3 4 …`. Each direction has eight numbers, which begin with bytes, packets, errors and drops.
+/// Parses a line such as `eth0: 1 2 3 4 …`. Each direction has eight fields, starting with bytes, packets, errors and drops.
 fn parse_interface(line: &str) -> Option<(String, Traffic)> {
     let (name, numbers) = line.split_once(':')?;
     let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|n| n.parse().ok()).collect();

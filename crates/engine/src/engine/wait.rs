@@ -1,23 +1,24 @@
-//! Waits for the end of containers that may be started again.
+//! Waits for the exit or removal of containers that may be restarted.
 
 use tokio::sync::watch;
 
 use super::Engine;
 use crate::{EngineError, ExitStatus, Phase};
 
-/// What to wait for.
+/// Condition to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// The container does not run. It may never have been started.
+    /// The container is not running, including if it was never started.
     NotRunning,
-    /// Its next end from now on.
+    /// The container's next exit.
     NextExit,
-    /// It was removed.
+    /// The container was removed.
     Removed,
 }
 
 impl Engine {
-    /// Waits from now on, also if the result is awaited later. Gives the last exit status.
+    /// Returns a future that resolves to the last exit status once `condition` is met. The wait starts with this call,
+    /// even if the future is polled later.
     pub fn wait_for(
         &self,
         id: &str,
@@ -27,11 +28,11 @@ impl Engine {
         let (mut phase, mut last_exit) = (entry.phase.subscribe(), entry.last_exit.subscribe());
         let mut removed = entry.removed.subscribe();
         Ok(async move {
-            // Without a sender, the container is removed too.
+            // A dropped sender also indicates that the container was removed.
             let removal = async { drop(removed.wait_for(|removed| *removed).await) };
             match condition {
                 Condition::NotRunning => {
-                    // The phase tells of an end before `last_end` does.
+                    // `phase` is updated before `last_exit`.
                     if let Ok(phase) = phase.wait_for(|phase| *phase != Phase::Running).await
                         && let Phase::Exited(status) = &*phase
                     {

@@ -1,9 +1,9 @@
-//! Loads images from archives in the format of `docker save`, in the OCI layout, or in both at once.
+//! Loads images from `docker save` archives, OCI layout archives, and archives that combine both formats.
 //!
-//! An archive may come from a pipe, so it is read once from front to back. Small documents stay in memory; everything else
-//! goes to temporary files and is hashed on the way. Only then are the documents parsed and the needed files moved into the
-//! store. A docker archive has no OCI manifest. The one made here depends on the archive's content alone, so that the image
-//! has the same digest on every node.
+//! An archive may come from a pipe, so it is read in a single pass. Small documents are held in memory, and all other
+//! files are hashed while they are written to temporary files. The documents are then parsed and the required files are
+//! moved into the store. A Docker archive has no OCI manifest, so one is generated from the archive content alone, which
+//! results in the same digest on every node.
 
 mod docker;
 mod layout;
@@ -27,24 +27,24 @@ use super::json::{MAX_JSON, parse_json};
 use super::{ImageStore, Inner, Names};
 use crate::excerpt::excerpt;
 
-/// Most files of an archive. Real archives have far fewer.
+/// Maximum number of files in an archive. Real archives have far fewer.
 const MAX_FILES: usize = 20_000;
-/// Bytes of the longest name in an archive: the kernel's limit for paths.
+/// Maximum length of an entry name in bytes, matching the kernel's path limit.
 const MAX_NAME_LEN: usize = 4096;
-/// Most images of an archive, and most names in it.
+/// Maximum number of images in an archive, and maximum number of tags.
 const MAX_IMAGES: usize = 1000;
-/// Most links that lead to one file.
+/// Maximum length of a link chain.
 const MAX_LINK_HOPS: usize = 8;
-/// Most bytes of documents that are read for one archive: all of its names may lead to the same large ones. Those of real
-/// archives have some megabytes in all.
+/// Maximum total size in bytes of the documents read for one archive, because many tags can reference the same large
+/// documents. Real archives need a few megabytes.
 const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
-/// Documents that are parsed. They are kept in memory.
+/// Top-level documents that are held in memory and parsed.
 const DOCUMENTS: [&str; 3] = ["manifest.json", "index.json", "oci-layout"];
 
-/// A name that was loaded from an archive. An image without a name has one entry as well.
+/// A tag loaded from an archive. An untagged image also has one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedImage {
-    /// Familiar `name:tag`.
+    /// Reference in the familiar `name:tag` form.
     pub reference: Option<String>,
     /// Digest of the manifest.
     pub digest: String,
@@ -53,7 +53,7 @@ pub struct LoadedImage {
 }
 
 impl ImageStore {
-    /// Loads every image of an archive, which may be compressed in any usual way.
+    /// Loads all images from an archive, which may use any common compression format.
     pub async fn load(&self, archive: impl Read + Send + 'static) -> Result<Vec<LoadedImage>> {
         self.load_archive(archive, true).await
     }
@@ -68,8 +68,8 @@ impl ImageStore {
         self.with_catalog_lock(move |inner| contents.load(inner, with_names)).await
     }
 
-    /// Does the same as [`Self::load`] with an asynchronous stream. Unless `with_names` is set, the names in the archive are
-    /// ignored, so that an untrusted archive cannot replace a tag.
+    /// Like [`Self::load`], for an asynchronous stream. Unless `with_names` is set, the tags in the archive are ignored
+    /// so that an untrusted archive cannot replace a tag.
     pub async fn load_stream(
         &self,
         archive: impl AsyncRead + Send + Unpin + 'static,
@@ -79,7 +79,7 @@ impl ImageStore {
     }
 }
 
-/// The entries of an archive by their names.
+/// Archive entries by name.
 #[derive(Default)]
 struct ArchiveContents {
     documents: BTreeMap<String, Vec<u8>>,
@@ -120,7 +120,7 @@ impl ArchiveContents {
     }
 
     fn add_file(&mut self, inner: &Inner, name: String, content: &mut impl Read) -> Result<()> {
-        let subject = format!("\"{}\" of the image archive", excerpt(&name));
+        let subject = format!("\"{}\" in the image archive", excerpt(&name));
         if DOCUMENTS.contains(&name.as_str()) {
             let mut bytes = Vec::new();
             content
@@ -138,7 +138,7 @@ impl ArchiveContents {
         Ok(())
     }
 
-    /// The caller must hold the store's `changes` lock.
+    /// The caller must hold the store's `catalog_lock`.
     fn load(mut self, inner: &Inner, with_names: bool) -> Result<Vec<LoadedImage>> {
         let images = if self.documents.contains_key("index.json") {
             layout::images(&mut self, inner)?
@@ -146,15 +146,15 @@ impl ArchiveContents {
             docker::images(&mut self, inner)?
         } else {
             return Err(ImageError::Invalid(
-                "the archive holds neither manifest.json nor index.json; a plain root file system \
-                 is imported, not loaded"
+                "the archive contains neither manifest.json nor index.json; use import instead \
+                 of load for a plain root filesystem"
                     .to_owned(),
             ));
         };
         let mut loaded = Vec::new();
         for (digest, names) in images {
             let names = if with_names { names } else { Names::default() };
-            check_count("the number of names of an image", names.tags.len())?;
+            check_count("the number of tags of an image", names.tags.len())?;
             let image = inner.record(&digest, &names)?;
             let to_loaded = |reference| LoadedImage {
                 reference,
@@ -175,7 +175,7 @@ impl ArchiveContents {
         parse_json(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
     }
 
-    /// Follows links from `name` to the name of a file.
+    /// Resolves links from `name` to the name of a regular file.
     fn resolve_links(&self, name: &str) -> Result<String> {
         let mut name = normalize(name);
         for _ in 0..MAX_LINK_HOPS {
@@ -185,21 +185,25 @@ impl ArchiveContents {
             }
         }
         let name = excerpt(name);
-        Err(ImageError::Invalid(format!("\"{name}\" of the image archive is a loop of links")))
+        Err(ImageError::Invalid(format!(
+            "too many levels of links for \"{name}\" in the image archive"
+        )))
     }
 
-    /// Moves a file into the content store, unless that was done before.
+    /// Moves a staged file into the blob store. Returns its digest and size.
     fn store_file(&mut self, inner: &Inner, name: &str) -> Result<(String, u64)> {
         let name = self.resolve_links(name)?;
         let staged = self.files.remove(&name).ok_or_else(|| {
             let name = excerpt(&name);
-            ImageError::Invalid(format!("the image archive lacks \"{name}\", which it refers to"))
+            ImageError::Invalid(format!(
+                "referenced file \"{name}\" is missing from the image archive"
+            ))
         })?;
         inner.blobs.commit(staged)
     }
 }
 
-/// Reads documents that the store has kept, until they are too many.
+/// Reads documents from the blob store, up to a total size limit.
 struct DocumentReader<'a> {
     inner: &'a Inner,
     remaining: u64,
@@ -214,18 +218,18 @@ impl<'a> DocumentReader<'a> {
         let bytes = self.inner.blobs.read_json(digest)?;
         let remaining = self.remaining.checked_sub(bytes.len() as u64);
         self.remaining = remaining.ok_or_else(|| {
-            let subject = "the length of all documents of the image archive".to_owned();
+            let subject = "the total size of the documents in the image archive".to_owned();
             ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES }
         })?;
         Ok(bytes)
     }
 }
 
-/// What layers were found to hold, by their digests: the digest of the uncompressed content, and how it is compressed. Images
-/// of one archive may share layers, each of which takes long to read.
+/// Maps a layer digest to its uncompressed digest and compression format. Avoids rereading layers that are shared by
+/// multiple images in an archive.
 type LayerInfoCache = HashMap<String, (String, Compression)>;
 
-/// Checks that each layer is what the configuration says, and tells how each is compressed.
+/// Verifies each layer against the configuration's diff IDs and returns the compression format of each layer.
 fn check_layers(
     inner: &Inner,
     config: &ConfigFile,
@@ -264,7 +268,7 @@ fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
     Ok((actual, compression))
 }
 
-/// Checks the length of a name from the archive.
+/// Decodes an entry name after validating its length.
 fn entry_name(raw: &[u8]) -> Result<String> {
     if raw.len() > MAX_NAME_LEN {
         let subject = format!("the length of the name \"{}\" in the image archive", excerpt(raw));
@@ -279,7 +283,7 @@ fn check_count(subject: &str, count: usize) -> Result<()> {
     if count > MAX_IMAGES { Err(over_limit()) } else { Ok(()) }
 }
 
-/// Removes `.`, `..` and doubled slashes from a name. The result is a key of a map, never a path on the disk.
+/// Removes `.`, `..` and repeated slashes from a name. The result is only used as a map key, never as a filesystem path.
 fn normalize(name: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in name.split('/') {
@@ -292,12 +296,12 @@ fn normalize(name: &str) -> String {
     parts.join("/")
 }
 
-/// The name that a blob has in the archive.
+/// Returns the archive path of a blob.
 fn blob_name(digest: &str) -> Result<String> {
     Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?))
 }
 
-/// An image and the names it gets.
+/// A manifest digest and the names to assign to it.
 type NamedManifest = (String, Names);
 
 #[cfg(test)]
@@ -312,6 +316,10 @@ mod tests {
         let mut reader = DocumentReader { inner: &store.inner, remaining: 2500 };
         let errors: Vec<_> = (0..1000).filter_map(|_| reader.read(&digest).err()).collect();
         assert_eq!(errors.len(), 998);
-        assert!(errors[0].to_string().starts_with("the length of all documents"), "{}", errors[0]);
+        assert!(
+            errors[0].to_string().starts_with("the total size of the documents"),
+            "{}",
+            errors[0]
+        );
     }
 }

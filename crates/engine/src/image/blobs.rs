@@ -1,6 +1,6 @@
-//! Content by digest, in `blobs/sha256/<hex>` under the store's root. Blocks on the disk.
+//! Content-addressed blob store in `blobs/sha256/<hex>` under the store root. All functions perform blocking I/O.
 //!
-//! A blob is complete, verified and synced before it gets its name, so a crash leaves no partial blob.
+//! A blob is fully written, verified and synced before it is renamed into the store, so a crash never leaves a partial blob.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -15,23 +15,23 @@ use super::error::{ImageError, IoContext, Result};
 use super::json::MAX_JSON;
 use super::manifest::{Descriptor, Manifest};
 
-/// Bytes of the largest blob. Real layers are far smaller; the limit ends endless streams.
+/// Maximum blob size in bytes. Real layers are far smaller; the limit guards against unbounded streams.
 pub(crate) const MAX_BLOB: u64 = 64 << 30;
-/// Bytes copied at a time.
+/// Size of the copy buffer in bytes.
 const CHUNK_SIZE: usize = 256 * 1024;
 
-/// The folder of blobs, and one for what is being written.
+/// The blob directory and a staging directory for writes in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Blobs {
     dir: PathBuf,
     tmp: PathBuf,
 }
 
-/// Content that is written and hashed but not yet in the store. Dropping it deletes it.
+/// A blob that is written and hashed but not yet committed. The file is deleted on drop.
 pub(super) struct StagedBlob {
     pub digest: String,
     pub size: u64,
-    /// Not open: an archive may have thousands of files.
+    /// The file is closed because an archive may contain thousands of files.
     pub path: TempPath,
 }
 
@@ -44,7 +44,7 @@ impl Blobs {
         Ok(blobs)
     }
 
-    /// The path of a blob, which need not exist.
+    /// Returns the path of a blob, which may not exist.
     pub(super) fn path(&self, digest: &str) -> Result<PathBuf> {
         Ok(self.dir.join(digest::hex_part(digest)?))
     }
@@ -53,7 +53,7 @@ impl Blobs {
         self.path(digest).is_ok_and(|path| path.is_file())
     }
 
-    /// The file of a blob and its length in bytes.
+    /// Opens a blob and returns the file and its size in bytes.
     pub(super) fn open_blob(&self, digest: &str) -> Result<(File, u64)> {
         let path = self.path(digest)?;
         let file = match File::open(&path) {
@@ -62,7 +62,7 @@ impl Blobs {
             }
             other => other.context(|| format!("open blob {digest}"))?,
         };
-        let size = file.metadata().context(|| format!("examine blob {digest}"))?.len();
+        let size = file.metadata().context(|| format!("stat blob {digest}"))?.len();
         Ok((file, size))
     }
 
@@ -81,19 +81,20 @@ impl Blobs {
         Ok(bytes)
     }
 
-    /// The digest of the first blob of `manifest` that is missing.
+    /// Returns the digest of the first missing blob of `manifest`.
     pub(super) fn missing<'m>(&self, manifest: &'m Manifest) -> Option<&'m str> {
         manifest.blobs().map(|blob| blob.digest.as_str()).find(|digest| !self.has(digest))
     }
 
-    /// The first blob of `manifest` that has not the length which that says. Some say none.
+    /// Returns the first blob with a size that differs from its descriptor in `manifest`. Descriptors without a size are
+    /// skipped.
     pub(super) fn find_size_mismatch<'m>(&self, manifest: &'m Manifest) -> Option<&'m Descriptor> {
         let length = |digest: &str| self.path(digest).ok()?.metadata().ok().map(|meta| meta.len());
         let differs = |blob: &&Descriptor| length(&blob.digest) != Some(blob.size);
         manifest.blobs().filter(|blob| blob.size > 0).find(differs)
     }
 
-    /// Writes a stream to a temporary file, hashing it on the way.
+    /// Writes a stream to a temporary file while computing its digest.
     pub(super) fn stage(&self, mut reader: impl Read, subject: &str) -> Result<StagedBlob> {
         let mut space = SpaceCheck::new(&self.tmp);
         let mut file = self.temp_file()?;
@@ -121,7 +122,7 @@ impl Blobs {
         Ok(StagedBlob { digest: hasher.finish(), size, path: file.into_temp_path() })
     }
 
-    /// Moves staged content into the store.
+    /// Moves a staged blob into the store.
     pub(super) fn commit(&self, staged: StagedBlob) -> Result<(String, u64)> {
         let path = self.path(&staged.digest)?;
         if !path.is_file() {
@@ -143,7 +144,7 @@ impl Blobs {
         self.commit(staged).map(drop)
     }
 
-    /// Stores bytes under their own digest.
+    /// Stores `bytes` and returns their digest and size.
     pub(super) fn put_bytes(&self, bytes: &[u8]) -> Result<(String, u64)> {
         let staged = self.stage(bytes, "a document")?;
         self.commit(staged)
@@ -158,7 +159,7 @@ impl Blobs {
         }
     }
 
-    /// Digests of all blobs that are short enough for a manifest.
+    /// Returns the digests of all blobs that are small enough to be a manifest.
     pub(super) fn list_small(&self) -> Result<Vec<String>> {
         let context = || format!("list {}", self.dir.display());
         let mut digests = Vec::new();
@@ -173,20 +174,20 @@ impl Blobs {
         Ok(digests)
     }
 
-    /// Digests of all blobs that were written before `deadline`.
+    /// Returns the digests of all blobs written before `deadline`.
     pub(super) fn older_than(&self, deadline: std::time::SystemTime) -> Result<Vec<String>> {
         let old = older_than(&self.dir, deadline)?;
         let names = old.iter().filter_map(|path| path.file_name()?.to_str());
         Ok(names.map(|name| format!("sha256:{name}")).collect())
     }
 
-    /// An empty file on the store's file system that is removed when it is dropped.
+    /// Creates an empty file on the store's filesystem that is removed on drop.
     pub(super) fn temp_file(&self) -> Result<NamedTempFile> {
         NamedTempFile::new_in(&self.tmp).context(|| "create a temporary image file".to_owned())
     }
 }
 
-/// Files of a folder that nobody has written to since `deadline`; none if there is no folder.
+/// Returns the files in `dir` that were last modified before `deadline`. Empty if the directory does not exist.
 pub(super) fn older_than(dir: &Path, deadline: std::time::SystemTime) -> Result<Vec<PathBuf>> {
     let context = || format!("list {}", dir.display());
     let entries = match fs::read_dir(dir) {
@@ -203,7 +204,7 @@ pub(super) fn older_than(dir: &Path, deadline: std::time::SystemTime) -> Result<
     Ok(old)
 }
 
-/// An error unless both digests are the same.
+/// Fails if the digests differ.
 pub(super) fn verify(subject: &str, expected: &str, actual: &str) -> Result<()> {
     if expected == actual {
         return Ok(());
@@ -212,15 +213,15 @@ pub(super) fn verify(subject: &str, expected: &str, actual: &str) -> Result<()> 
     Err(ImageError::DigestMismatch { subject: subject.to_owned(), expected, actual })
 }
 
-/// Syncs the names in a folder.
+/// Syncs a directory's entries to disk.
 pub(super) fn sync_dir(dir: &Path) -> Result<()> {
-    let context = || format!("sync folder {}", dir.display());
+    let context = || format!("sync directory {}", dir.display());
     File::open(dir).and_then(|dir| dir.sync_all()).context(context)
 }
 
-/// A folder that only root may look into: layers hold setuid programs.
+/// Creates a directory that only root can access, because layers contain setuid binaries.
 pub(super) fn create_private_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir)
         .and_then(|()| fs::set_permissions(dir, fs::Permissions::from_mode(0o700)))
-        .context(|| format!("create folder {}", dir.display()))
+        .context(|| format!("create directory {}", dir.display()))
 }

@@ -1,5 +1,4 @@
-//! What builds have made, so that the next build need not make it again: the build cache, kept in `steps.json` under the store's
-//! root. Each step keeps the layers that its image has.
+//! Build cache, stored in `steps.json` under the store root. Each cached step retains the layers of its intermediate image.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,37 +13,37 @@ use super::json::parse_json;
 use super::manifest::Layer;
 use super::{ImageStore, Inner};
 
-/// Most steps that are known. The file of them is written whole, and has some hundred bytes for each layer.
+/// Maximum number of cached steps. The file is rewritten on every change and uses a few hundred bytes per layer.
 const MAX_STEPS: usize = 2000;
 
-/// A step of a build, and what it has made.
+/// Cached result of a build step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedStep {
-    /// A digest of all that decides what the step makes.
+    /// Cache key: a digest of all inputs that affect the result.
     pub key: String,
-    /// The layers of the image after this step, lowest first.
+    /// Image layers after this step, base layer first.
     pub layers: Vec<Layer>,
-    /// Whether the highest of them is this step's. It may have changed no file.
+    /// Whether this step created the top layer. False if the step did not modify the filesystem.
     pub has_layer: bool,
-    /// The time in RFC 3339 that images say.
+    /// Creation time recorded in images, in RFC 3339 format.
     pub created: Option<String>,
-    /// The instruction, for people.
+    /// Human-readable instruction.
     pub created_by: String,
-    /// Seconds since 1970.
+    /// Creation time in seconds since the Unix epoch.
     pub created_at: u64,
-    /// Seconds since 1970.
+    /// Time of last use in seconds since the Unix epoch.
     pub used_at: u64,
     pub uses: u64,
 }
 
 impl CachedStep {
-    /// Bytes of its own layer.
+    /// Returns the size in bytes of the layer created by this step.
     pub fn size(&self) -> u64 {
         self.layers.last().filter(|_| self.has_layer).map_or(0, |layer| layer.size)
     }
 }
 
-/// The steps in memory and on disk.
+/// Persistent build cache with an in-memory index.
 #[derive(Debug)]
 pub(super) struct BuildCache {
     path: PathBuf,
@@ -52,7 +51,7 @@ pub(super) struct BuildCache {
 }
 
 impl BuildCache {
-    /// Reads the file. One that cannot be understood counts as missing: everything can be made again.
+    /// Loads the cache. A corrupt file is treated as empty because all steps can be rebuilt.
     pub(super) fn open(root: &Path) -> Result<Self> {
         let path = root.join("steps.json");
         let steps: Vec<CachedStep> = match fs::read(&path) {
@@ -60,7 +59,7 @@ impl BuildCache {
             read => {
                 let bytes = read.context(|| format!("read {}", path.display()))?;
                 parse_json(&bytes, "build cache").unwrap_or_else(|error| {
-                    tracing::warn!(%error, "the build cache is damaged, and begins anew");
+                    tracing::warn!(%error, "build cache is corrupt; starting with an empty cache");
                     Vec::new()
                 })
             }
@@ -69,21 +68,21 @@ impl BuildCache {
         Ok(Self { path, entries: Mutex::new(entries) })
     }
 
-    /// All layers that steps keep.
+    /// Returns all layers referenced by the cache.
     pub(super) fn layers(&self) -> Vec<Layer> {
         self.entries.lock().values().flat_map(|step| step.layers.clone()).collect()
     }
 
     fn save(&self) -> Result<()> {
         let bytes = serde_json::to_vec(&self.entries.lock().values().collect::<Vec<_>>())
-            .map_err(|e| ImageError::Invalid(format!("build cache: {e}")))?;
+            .map_err(|e| ImageError::Invalid(format!("failed to serialize build cache: {e}")))?;
         let context = || format!("write {}", self.path.display());
         swarm_disk::write_atomic(&self.path, 0o600, &bytes).context(context).map(drop)
     }
 }
 
 impl ImageStore {
-    /// The step with this key, if its layers are still here. `now` is in seconds since 1970.
+    /// Returns the cached step for `key` if its layers still exist. `now` is in seconds since the Unix epoch.
     pub async fn cached_step(&self, key: &str, now: u64) -> Result<Option<CachedStep>> {
         let key = key.to_owned();
         self.with_inner(move |inner| {
@@ -93,14 +92,14 @@ impl ImageStore {
                 entries.remove(&key);
                 return Ok(None);
             }
-            // It is written with the next change.
+            // Usage statistics are persisted with the next cache update.
             (step.used_at, step.uses) = (now, step.uses + 1);
             Ok(Some(step.clone()))
         })
         .await
     }
 
-    /// Keeps a step. If there are too many, those go that were not used for longest.
+    /// Adds a step to the cache, evicting the least recently used steps if the cache is full.
     pub async fn cache_step(&self, step: CachedStep) -> Result<()> {
         self.with_catalog_lock(move |inner| {
             let mut removed = Vec::new();
@@ -119,13 +118,13 @@ impl ImageStore {
         .await
     }
 
-    /// All steps that are kept, by key.
+    /// Returns all cached steps, sorted by key.
     pub fn cached_steps(&self) -> Vec<CachedStep> {
         self.inner.steps.entries.lock().values().cloned().collect()
     }
 
-    /// Forgets the steps that pass, and removes their layers unless something else needs them. Gives the keys of the steps, and
-    /// the number of bytes that were freed.
+    /// Removes the steps that match `filter`, along with their unreferenced layers. Returns the removed keys and the
+    /// number of bytes reclaimed.
     pub async fn prune_steps(
         &self,
         filter: impl Fn(&CachedStep) -> bool + Send + 'static,
@@ -149,7 +148,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Removes the layers of forgotten steps that nothing else needs. Gives the number of bytes that were freed.
+    /// Deletes the unreferenced layers of removed steps. Returns the number of bytes reclaimed.
     fn remove_layers(&self, steps: &[CachedStep]) -> Result<u64> {
         if steps.is_empty() {
             return Ok(0);

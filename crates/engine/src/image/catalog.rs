@@ -1,7 +1,7 @@
-//! The images of this node and their names, kept in `images.json` under the store's root.
+//! Catalog of local images and their names, stored in `images.json` under the store root.
 //!
-//! The file is replaced atomically, so that a name moves from one image to another in one step. The store checks that all
-//! content of an image is present before it records the image here.
+//! The file is replaced atomically, so moving a name between images is a single operation. The store verifies that an
+//! image's content is complete before adding the image to the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,65 +17,65 @@ use super::error::{ImageError, IoContext, Result};
 use super::json::parse_json;
 use super::reference::Reference;
 
-/// Minimum length of an id prefix that selects an untagged image which an operator supplied. An operator could otherwise search
-/// for an id that begins with a name such as `db`.
+/// Minimum length of an ID prefix that can select an untagged image supplied by an operator. Without this limit, an
+/// operator could brute-force an ID that starts with an image name such as `db`.
 const MIN_UNTRUSTED_PREFIX: usize = 12;
 
-/// One image and its names.
+/// Catalog entry for an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// Digest of the manifest.
+    /// Manifest digest.
     pub digest: String,
-    /// Digest of the configuration.
+    /// Config digest.
     pub id: String,
-    /// Familiar `name:tag`s. A tag belongs to at most one image.
+    /// Tags in familiar `name:tag` form. Each tag belongs to at most one image.
     #[serde(default)]
     pub tags: BTreeSet<String>,
-    /// Familiar `name@digest`s it was pulled as. The digest may be that of an index.
+    /// Familiar `name@digest` references used to pull the image. The digest may identify an index.
     #[serde(default)]
     pub digests: BTreeSet<String>,
-    /// Repositories in which it had a tag that has since moved to another image. Services remain pinned to such images.
+    /// Repositories in which the image had a tag that has since moved to another image. Services can still be pinned to
+    /// this image.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_repositories: BTreeSet<String>,
-    /// Stacks whose restricted tasks have received its complete content from a source that they may use.
+    /// Stacks with a restricted task that fetched the complete image from a permitted source.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stacks: BTreeSet<String>,
 }
 
 impl Record {
-    /// Digests among the names, which may be those of indexes.
+    /// Returns the digests from the `name@digest` references, which may identify indexes.
     pub(super) fn pinned_digests(&self) -> impl Iterator<Item = &str> {
         self.digests.iter().filter_map(|name| name.split_once('@')).map(|(_, digest)| digest)
     }
 
-    /// Returns whether this is the digest of its manifest, or of an index that it was pulled through.
+    /// Returns whether `digest` identifies the image's manifest or an index used to pull the image.
     pub(super) fn has_digest(&self, digest: &str) -> bool {
         self.digest == digest || self.pinned_digests().any(|pinned| pinned == digest)
     }
 }
 
-/// A familiar name without its tag or digest.
+/// Strips the tag and digest from a familiar name.
 pub(super) fn repository(name: &str) -> &str {
     let name = name.split_once('@').map_or(name, |(name, _)| name);
     match name.rsplit_once(':') {
-        // A colon before a slash belongs to the registry's port.
+        // A colon before a slash separates the registry host from its port.
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => name,
     }
 }
 
-/// All records, immutable once published.
+/// Catalog snapshot. Immutable once published.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Records {
     pub images: Vec<Record>,
-    /// Familiar `name:tag`s that stand for several platforms, with the digests of their indexes. The image for this machine has
-    /// the name as well.
+    /// Maps each multi-platform `name:tag` to its index digest. The image for the host platform carries the same tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lists: BTreeMap<String, String>,
 }
 
 impl Records {
-    /// Finds an image by name, by `name@digest`, by digest or id, or by the beginning of an id.
+    /// Finds an image by name, `name@digest`, digest, ID or ID prefix.
     pub(super) fn find(&self, name: &str) -> Result<&Record> {
         let not_found = || ImageError::NotFound(name.to_owned());
         if name.starts_with("sha256:") {
@@ -94,7 +94,7 @@ impl Records {
         }
     }
 
-    /// The image that has the familiar `name:tag`.
+    /// Finds the image tagged with the familiar `name:tag`.
     pub(super) fn find_tag(&self, familiar: &str) -> Option<&Record> {
         self.images.iter().find(|image| image.tags.contains(familiar))
     }
@@ -111,7 +111,7 @@ impl Records {
         let is_valid = !prefix.is_empty() && digest::is_hex(prefix);
         let mut candidates = self.images.iter().filter(is_match).filter(|_| is_valid);
         let first = candidates.next().ok_or_else(|| ImageError::NotFound(name.to_owned()))?;
-        // One configuration may have several manifests: compressed and not, say.
+        // Several manifests can share a config, for example with compressed and uncompressed layers.
         match candidates.find(|other| other.id != first.id) {
             None => Ok(first),
             Some(second) => Err(ImageError::Ambiguous {
@@ -122,8 +122,8 @@ impl Records {
         }
     }
 
-    /// Adds an image, or names to a known image. A tag is taken from the image that had it. Returns the image with all its
-    /// names.
+    /// Adds an image or merges its names into an existing record, moving tags from other images as needed. Returns the
+    /// merged record.
     pub(super) fn add(&mut self, mut new: Record) -> &Record {
         for image in &mut self.images {
             let moved = image.tags.intersection(&new.tags).filter(|_| image.digest != new.digest);
@@ -147,7 +147,7 @@ impl Records {
     }
 }
 
-/// The records in memory and on disk.
+/// Persistent image catalog with an in-memory snapshot.
 #[derive(Debug)]
 pub(super) struct Catalog {
     path: PathBuf,
@@ -155,12 +155,12 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Loads the records. A file that cannot be understood is set aside, and then counts as missing.
+    /// Loads the catalog. A corrupt file is quarantined and treated as missing.
     pub(super) fn open(root: &Path) -> Result<Self> {
         let path = root.join("images.json");
         let records = match fs::read(&path) {
             Ok(bytes) => {
-                parse_json(&bytes, "list of images").or_else(|error| quarantine(&path, &error))?
+                parse_json(&bytes, "image catalog").or_else(|error| quarantine(&path, &error))?
             }
             Err(e) if e.kind() == ErrorKind::NotFound => Records::default(),
             Err(e) => return Err(e).context(|| format!("read {}", path.display())),
@@ -168,21 +168,21 @@ impl Catalog {
         Ok(Self { path, current: RwLock::new(Arc::new(records)) })
     }
 
-    /// Whether there is no file of records: the store is new, or has lost it.
+    /// Returns whether the catalog file is missing, either because the store is new or because the file was lost.
     pub(super) fn is_missing(&self) -> bool {
         !self.path.exists()
     }
 
-    /// The records as they are now.
+    /// Returns the current snapshot.
     pub(super) fn records(&self) -> Arc<Records> {
         self.current.read().clone()
     }
 
-    /// Makes `records` durable, then visible. Callers change them one at a time.
+    /// Persists `records`, then replaces the current snapshot. Callers must serialize updates.
     pub(super) fn publish(&self, records: Records) -> Result<()> {
         let context = || format!("write {}", self.path.display());
         let bytes = serde_json::to_vec_pretty(&records)
-            .map_err(|e| ImageError::Invalid(format!("image records: {e}")))?;
+            .map_err(|e| ImageError::Invalid(format!("failed to serialize image catalog: {e}")))?;
         swarm_disk::write_atomic(&self.path, 0o600, &bytes).context(context)?;
         *self.current.write() = Arc::new(records);
         Ok(())
@@ -191,7 +191,7 @@ impl Catalog {
 
 fn quarantine(path: &Path, error: &ImageError) -> Result<Records> {
     let quarantine_path = path.with_extension("damaged");
-    tracing::warn!(%error, "{} is damaged and was set aside", path.display());
+    tracing::warn!(%error, "quarantined corrupt image catalog {}", path.display());
     swarm_disk::rename(path, &quarantine_path).context(|| format!("rename {}", path.display()))?;
     Ok(Records::default())
 }
@@ -215,7 +215,7 @@ mod tests {
         let mut records = Records::default();
         records.add(Record { id: id.clone(), stacks: ["shop".into()].into(), ..record("1", &[]) });
         assert!(matches!(records.find("db"), Err(ImageError::NotFound(_))));
-        // A configuration blob must not stand in for the manifest with the same digest.
+        // A config digest must not be accepted as a manifest digest.
         assert!(matches!(records.find(&format!("app@{id}")), Err(ImageError::NotFound(_))));
         assert_eq!(records.find("db0000000000").unwrap().id, id);
     }

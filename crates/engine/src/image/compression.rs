@@ -1,21 +1,22 @@
-//! Detects how a stream is compressed and decompresses it.
+//! Compression detection and decompression.
 //!
-//! The first bytes decide, not the media type, which is often wrong.
+//! The format is detected from magic bytes because media types are often incorrect.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use super::manifest::{LAYER, LAYER_GZIP, LAYER_ZSTD};
 
-/// Bytes that are read at a time.
+/// Read buffer size in bytes.
 const BUFFER_SIZE: usize = 128 * 1024;
 
-/// Largest window of a zstd stream, as a power of two: it is kept in memory. The strongest levels of the zstd tool use it.
+/// Base-2 logarithm of the maximum zstd window size, which bounds memory usage. Matches the highest compression levels
+/// of the `zstd` tool.
 const ZSTD_WINDOW_LOG: u32 = 27;
 
-/// Most memory for an xz stream in KiB. The strongest level of the xz tool needs 65 MiB.
+/// Memory limit for xz decompression, in KiB. The highest `xz` preset requires 65 MiB.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
 
-/// How a blob is compressed.
+/// Compression format of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compression {
     None,
@@ -24,7 +25,7 @@ pub(super) enum Compression {
 }
 
 impl Compression {
-    /// The OCI media type of a layer compressed this way.
+    /// Returns the OCI layer media type for this format.
     pub(super) fn layer_media_type(self) -> &'static str {
         match self {
             Self::None => LAYER,
@@ -33,7 +34,7 @@ impl Compression {
         }
     }
 
-    /// Detects the compression by the first bytes. The error names formats that layers must not have.
+    /// Detects the format from magic bytes. Fails for bzip2 and xz, which are not valid in layers.
     pub(super) fn detect(head: &[u8]) -> io::Result<Self> {
         match head {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
@@ -45,7 +46,7 @@ impl Compression {
     }
 }
 
-/// Decompresses what people have packed in any usual way. Layers have fewer.
+/// Decompresses an archive in any common format, including formats that layers do not support.
 pub(super) fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     Ok(match reader.fill_buf()? {
@@ -57,7 +58,7 @@ pub(super) fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn R
     })
 }
 
-/// Leaves alone what layers may be compressed with, and decompresses what else people have packed.
+/// Decompresses bzip2 and xz input. Formats that are valid for layers pass through unchanged.
 pub(super) fn as_layer<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     match Compression::detect(reader.fill_buf()?) {
@@ -67,11 +68,11 @@ pub(super) fn as_layer<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 
 }
 
 fn unsupported(name: &str) -> io::Error {
-    let message = format!("{name} compression is not supported, use gzip, zstd or none");
+    let message = format!("{name} compression is not supported; use gzip, zstd or no compression");
     io::Error::new(io::ErrorKind::Unsupported, message)
 }
 
-/// Decompresses `reader`, and tells how it was compressed.
+/// Returns a decompressing reader and the detected format.
 pub(super) fn decompress<'a>(
     reader: impl Read + 'a,
 ) -> io::Result<(Box<dyn Read + 'a>, Compression)> {

@@ -1,6 +1,6 @@
-//! Configurations of images: what their containers run by default, and their layers. Pure.
+//! Image configuration: container defaults and the layer list. Performs no I/O.
 //!
-//! The types are not those of the crate `oci-spec`, which has no health checks.
+//! The `oci-spec` crate's types are not used because they do not support health checks.
 
 mod instructions;
 mod limits;
@@ -14,48 +14,48 @@ use super::digest;
 use super::error::Result;
 use super::json::parse_json;
 
-/// The defaults for containers of an image. A missing field and an empty one mean the same.
+/// Default settings for containers created from an image. Missing and empty fields are equivalent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageConfig {
-    /// `user[:group]`, names or numbers.
+    /// `user[:group]`, as names or numeric IDs.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// The keys are `port/protocol`.
+    /// Exposed ports, keyed by `port/protocol`.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub exposed_ports: BTreeMap<String, Empty>,
-    /// `NAME=value`
+    /// Environment variables in `NAME=value` form.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub entrypoint: Vec<String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
-    /// Absolute paths at which containers get a volume.
+    /// Absolute paths at which volumes are mounted.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, Empty>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Name or number of the signal that stops the container.
+    /// Name or number of the stop signal.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
-    /// Instructions that are carried out first when another image is built on this one.
+    /// `ONBUILD` triggers, executed first when this image is used as a base image.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
-    /// The shell that runs lines of text, with its arguments. Builds use it.
+    /// Shell and arguments for shell-form instructions. Used by builds.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
 }
 
-/// The value in maps that stand for sets.
+/// Placeholder value for JSON maps that represent sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 
-/// A health check in an image configuration. Durations are in nanoseconds, and 0 stands for the default.
+/// Health check defined by an image. Durations are in nanoseconds; 0 selects the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Healthcheck {
@@ -69,7 +69,7 @@ pub struct Healthcheck {
     pub retries: i64,
 }
 
-/// The parts of the configuration document that this engine needs.
+/// Subset of the image config document used by the engine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ConfigFile {
     pub architecture: String,
@@ -85,23 +85,23 @@ pub(super) struct ConfigFile {
     pub history: Vec<History>,
 }
 
-/// A step by which an image was made.
+/// Entry in an image's build history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
-    /// The time in RFC 3339.
+    /// Creation time in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub created_by: String,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub comment: String,
-    /// The step changed no file, so no layer belongs to it.
+    /// Whether the step has no layer because it did not modify the filesystem.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
 }
 
-/// The digests of the uncompressed layers, lowest first.
+/// Digests of the uncompressed layers, base layer first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RootFs {
     #[serde(rename = "type")]
@@ -122,7 +122,7 @@ impl ConfigFile {
     }
 }
 
-/// Reads `null` like a missing field.
+/// Deserializes `null` as the default value.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {

@@ -1,4 +1,4 @@
-//! Makes an image of another one and of one more layer, as a container leaves it.
+//! Creates an image from a parent image and a layer containing a container's changes.
 
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::sync::{Arc, Weak};
@@ -11,10 +11,10 @@ use super::manifest::{Descriptor, Image, LAYER};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
 
-/// Bytes of an archive without entries.
+/// Size of an empty tar archive in bytes.
 const EMPTY_ARCHIVE_SIZE: u64 = 1024;
 
-/// Reads for as long as somebody wishes for the result. A build may be given up while it writes the holes of a huge file.
+/// Reader that fails once the caller is dropped. This allows a build to be canceled while it writes out a large sparse file.
 struct CancellableReader {
     reader: PipeReader,
     alive: Weak<()>,
@@ -23,15 +23,15 @@ struct CancellableReader {
 impl Read for CancellableReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match self.alive.strong_count() {
-            0 => Err(io::Error::other("nobody waits for them any more")),
+            0 => Err(io::Error::other("operation canceled")),
             _ => self.reader.read(buf),
         }
     }
 }
 
 impl ImageStore {
-    /// Makes an image with the layers of `parent` and one more, whose archive `write` writes. If it has no entries, no layer is
-    /// added. `made_by` tells people how the layer was made.
+    /// Creates an image from `parent` plus the layer archive produced by `write`. An empty archive adds no layer.
+    /// `created_by` describes the step in the image history.
     pub async fn derive(
         &self,
         parent: &Image,
@@ -47,7 +47,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Returns the digest of the manifest.
+    /// Stores the derived image and returns its manifest digest.
     fn derive(
         &self,
         parent: &Image,
@@ -75,18 +75,19 @@ impl Inner {
         Ok(self.store_documents(&config, &new.origin, layers)?.0)
     }
 
-    /// Keeps the archive that `write` writes, unless it fails or nobody wishes for it any more. `None` if that has no entries.
+    /// Stages the archive produced by `write`. Returns `None` if the archive is empty. Fails if `write` fails or `alive`
+    /// can no longer be upgraded.
     pub(super) fn stage_layer(
         &self,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
         alive: Weak<()>,
     ) -> Result<Option<StagedBlob>> {
-        let context = || "read the files of a new layer".to_owned();
+        let context = || "read the contents of the new layer".to_owned();
         let (reader, writer) = io::pipe().context(context)?;
         thread::scope(|scope| {
             let writer_thread = scope.spawn(|| write(writer));
-            // If this fails, the pipe is closed, and so the other thread ends too.
-            let staged = self.blobs.stage(CancellableReader { reader, alive }, "a new layer")?;
+            // On failure the pipe is closed, which also stops the writer thread.
+            let staged = self.blobs.stage(CancellableReader { reader, alive }, "the new layer")?;
             writer_thread.join().map_err(|_| ImageError::Interrupted)?.context(context)?;
             Ok(Some(staged).filter(|staged| staged.size > EMPTY_ARCHIVE_SIZE))
         })

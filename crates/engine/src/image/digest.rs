@@ -1,4 +1,4 @@
-//! SHA-256 digests in their textual form, and a reader that computes the digest of what it reads.
+//! SHA-256 digest strings and a hashing reader.
 
 use std::io::{self, Read};
 
@@ -9,24 +9,24 @@ use super::error::{ImageError, Result};
 const PREFIX: &str = "sha256:";
 const HEX_LEN: usize = 64;
 
-/// The hexadecimal part of `sha256:…`. Because of this check it is safe as a file name.
+/// Validates a `sha256:…` digest and returns its hex part, which is safe to use as a file name.
 pub(super) fn hex_part(text: &str) -> Result<&str> {
     text.strip_prefix(PREFIX)
         .filter(|hex| is_hex(hex) && hex.len() == HEX_LEN)
         .ok_or_else(|| ImageError::InvalidDigest(text.to_owned()))
 }
 
-/// Whether every character is a lowercase hexadecimal digit.
+/// Returns whether `text` contains only lowercase hex digits.
 pub(super) fn is_hex(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }
 
-/// The digest of bytes in memory.
+/// Computes the digest of `bytes`.
 pub(super) fn from_bytes(bytes: &[u8]) -> String {
     format!("{PREFIX}{}", hex::encode(digest(&SHA256, bytes)))
 }
 
-/// Computes the digest of content that comes in pieces.
+/// Incremental SHA-256 hasher.
 pub(super) struct Hasher(Context);
 
 impl Hasher {
@@ -43,7 +43,7 @@ impl Hasher {
     }
 }
 
-/// Passes bytes through, counting and hashing them, and fails once there are more than `limit`.
+/// Reader that counts and hashes its input, and fails after more than `limit` bytes.
 pub(super) struct HashingReader<R> {
     inner: R,
     hasher: Hasher,
@@ -56,7 +56,7 @@ impl<R: Read> HashingReader<R> {
         Self { inner, hasher: Hasher::new(), count: 0, limit }
     }
 
-    /// Reads what is left, and gives the digest and the length of everything.
+    /// Drains the reader and returns the digest and total length.
     pub(super) fn finish(mut self) -> io::Result<(String, u64)> {
         let mut rest = [0; 16 * 1024];
         while self.read(&mut rest)? > 0 {}
@@ -70,7 +70,7 @@ impl<R: Read> Read for HashingReader<R> {
         self.hasher.update(&buf[..n]);
         self.count += n as u64;
         if self.count > self.limit {
-            let message = format!("content is longer than {} bytes", self.limit);
+            let message = format!("content exceeds {} bytes", self.limit);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         Ok(n)

@@ -1,4 +1,4 @@
-//! Refuses images while the disk is short of room, so that containers can go on writing.
+//! Rejects new image content under disk pressure, preserving the remaining space for containers.
 
 use std::path::PathBuf;
 
@@ -8,21 +8,21 @@ use super::error::Result;
 use super::manifest::Descriptor;
 use super::{ImageStore, Inner};
 
-/// Bytes that are written between two checks of the disk.
+/// Number of bytes written between disk space checks.
 const CHECK_INTERVAL_BYTES: u64 = 4 << 20;
-/// How much larger an image is on the disk than in the registry: the compressed layers, and their files, which take about
-/// twice as much.
+/// Estimated ratio of on-disk size to registry size: the compressed layers plus the unpacked files, which are about
+/// twice as large.
 const DISK_FACTOR: u64 = 3;
 
 impl ImageStore {
-    /// Fails if this node's disk has no room for more images.
+    /// Fails if the node does not have enough disk space for more images.
     pub fn check_disk_space(&self) -> Result<()> {
         Ok(check(&self.inner.root, Level::Critical)?)
     }
 }
 
 impl Inner {
-    /// Fails if the disk has no room for those of the blobs that are missing.
+    /// Fails if there is not enough disk space for the missing blobs.
     pub(super) fn check_disk_space_for<'a>(
         &self,
         blobs: impl Iterator<Item = &'a Descriptor>,
@@ -33,19 +33,19 @@ impl Inner {
     }
 }
 
-/// Checks the room on a disk while a large file is written.
+/// Periodic disk space check for large writes.
 pub(super) struct SpaceCheck {
     dir: PathBuf,
     unchecked: u64,
 }
 
 impl SpaceCheck {
-    /// Checks the disk that has this folder.
+    /// Creates a check for the filesystem containing `dir`.
     pub(super) fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into(), unchecked: CHECK_INTERVAL_BYTES }
     }
 
-    /// Must be called before this number of bytes is written. Fails if the disk has no room for them.
+    /// Must be called before writing `bytes` bytes. Fails if there is not enough disk space.
     pub(super) fn before_write(&mut self, bytes: u64) -> Result<()> {
         self.unchecked = self.unchecked.saturating_add(bytes);
         if self.unchecked >= CHECK_INTERVAL_BYTES {

@@ -1,5 +1,5 @@
-//! Resolves the name of an image to a digest and its platforms, so that a service can be pinned to the digest before any node
-//! pulls the image. Fetches no layers and stores nothing.
+//! Resolves an image name to a digest and platforms, so that a service can be pinned before any node pulls the image.
+//! Does not fetch layers or modify the store.
 
 use bytes::{Bytes, BytesMut};
 
@@ -12,22 +12,22 @@ use super::reference::Reference;
 use super::registry::{Registry, RegistryAuth};
 use super::{ImageStore, Restriction, digest};
 
-/// The manifest or index that a name refers to.
+/// Summary of the manifest or index that a name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Distribution {
     pub media_type: String,
     pub digest: String,
-    /// The document's length in bytes.
+    /// Document size in bytes.
     pub size: u64,
-    /// Empty if an index does not name them.
+    /// Supported platforms. Empty if the index does not specify any.
     pub platforms: Vec<Platform>,
 }
 
 impl ImageStore {
-    /// Resolves a name at its registry, and among the images of this node if that fails.
+    /// Resolves a name against its registry, falling back to local images.
     ///
-    /// The order is reversed for a digest, and for a name without a registry host that was built, loaded or tagged on this node:
-    /// an unrelated repository of Docker Hub must not replace such an image.
+    /// Local images take precedence for digests, and for names without a registry host that were built, loaded or tagged
+    /// on this node. This prevents an unrelated Docker Hub repository from replacing such an image.
     pub async fn distribution(
         &self,
         name: &str,
@@ -47,7 +47,7 @@ impl ImageStore {
         }
     }
 
-    /// Resolves a name among the images of this node.
+    /// Resolves a name against local images only.
     pub async fn local_distribution(
         &self,
         name: &str,
@@ -85,7 +85,8 @@ impl ImageStore {
         Ok(distribution)
     }
 
-    /// The manifest or index that a name stands for, as it is stored here or else in its registry.
+    /// Returns the manifest or index for `name` from the local store, or from its registry if the image is not available
+    /// locally.
     pub async fn manifest_document(
         &self,
         name: &str,
@@ -95,7 +96,7 @@ impl ImageStore {
         match self.get_allowed(name, restriction).await {
             Err(ImageError::NotFound(_)) => {
                 let (_, bytes, _) = self.fetch_document(name, auth, restriction).await?;
-                // Whatever else answers there is not for whoever asks.
+                // Validate the response so that arbitrary remote content is never returned to the caller.
                 Document::parse(&bytes)?;
                 Ok(bytes.to_vec())
             }
@@ -124,7 +125,7 @@ impl ImageStore {
 }
 
 impl Records {
-    /// Returns whether `name` is a local tag whose registry may have a newer image.
+    /// Returns whether `name` is a local tag for which the registry may have a newer image.
     fn tracks_registry(&self, name: &str) -> bool {
         let Ok(reference @ Reference { digest: None, .. }) = Reference::parse(name) else {
             return false;
@@ -151,7 +152,7 @@ impl Distribution {
     }
 }
 
-/// Reads a small blob and verifies its digest.
+/// Downloads a small blob into memory and verifies its digest.
 async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Bytes> {
     let subject = || format!("blob {}", blob.digest);
     let mut stream = registry.blob(blob, 0).await?;

@@ -1,8 +1,8 @@
-//! Reads the entries of untrusted tar archives.
+//! Bounded reader for untrusted tar archives.
 //!
-//! The `tar` library keeps what precedes an entry in memory: long names, PAX records and the maps of sparse files, as long as
-//! the archive says they are. Compressed zeros take little room, so a small archive could use gigabytes of memory. Therefore the
-//! library gets at most [`MAX_HEADERS`] bytes of headers per entry.
+//! The `tar` crate buffers entry metadata (long names, PAX records and sparse maps) at the size declared by the archive.
+//! Zeros compress well, so a small archive could consume gigabytes of memory. This module limits headers to
+//! [`MAX_HEADER_BYTES`] per entry.
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -13,23 +13,23 @@ use tar::Entry;
 use super::error::{ImageError, Result};
 use crate::excerpt::excerpt;
 
-/// Bytes of all headers of one entry. Real ones have a few hundred; an entry with the largest attributes that Linux keeps has
-/// some 64 KiB.
+/// Maximum total header size per entry. Typical entries use a few hundred bytes, or about 64 KiB with the largest
+/// extended attributes that Linux supports.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
-/// Bytes of the largest image, unpacked; the largest real ones have some tens of gigabytes.
+/// Maximum unpacked image size in bytes. The largest real images are tens of gigabytes.
 pub(super) const MAX_UNPACKED: u64 = 128 << 30;
 
-/// Archives consist of blocks with so many bytes.
+/// Tar block size in bytes.
 const BLOCK_SIZE: usize = 512;
 
-/// Limits the number of bytes that can be read. Programs in Go may leave out the zeros at an archive's end, so they are added.
+/// Reader with an adjustable byte limit. Pads the final block with zeros because Go clients may omit the trailing padding.
 pub(super) struct LimitedReader<R> {
     inner: R,
     remaining: Rc<Cell<u64>>,
-    /// Bytes of the last block that were read.
+    /// Read offset within the current block.
     block_offset: usize,
-    /// Whether the archive has ended within a file.
+    /// Whether the input was truncated in the middle of a file.
     is_truncated: bool,
 }
 
@@ -37,14 +37,13 @@ impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let remaining = self.remaining.get();
         if remaining == 0 && !buf.is_empty() {
-            let message =
-                format!("the headers of an entry are longer than {MAX_HEADER_BYTES} bytes");
+            let message = format!("entry headers exceed {MAX_HEADER_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         let mut read = self.inner.read(&mut buf[..max_len])?;
         if read == 0 && max_len > 0 {
-            // Files have no limit, headers do.
+            // The limit only applies to headers, so a larger budget means that file data is being read.
             self.is_truncated |= remaining > MAX_HEADER_BYTES;
             if !self.is_truncated && self.block_offset > 0 {
                 read = max_len.min(BLOCK_SIZE - self.block_offset);
@@ -57,24 +56,24 @@ impl<R: Read> Read for LimitedReader<R> {
     }
 }
 
-/// The error of an archive that cannot be read. The library repeats what it has found instead of a number, and that may be
-/// anything if the file is no archive at all.
+/// Converts a tar read error. The `tar` crate echoes unparsable numeric fields, which can contain arbitrary bytes if the
+/// input is not an archive.
 pub(super) fn malformed(subject: &str, error: &io::Error) -> ImageError {
     let message = error.to_string();
     let reason = if message.starts_with("numeric field")
         || message.starts_with("failed to read entire")
     {
-        "this is no tar archive, or a damaged one".to_owned()
+        "not a valid tar archive".to_owned()
     } else if error.kind() == io::ErrorKind::UnexpectedEof || message.starts_with("unexpected EOF")
     {
-        "its end is missing".to_owned()
+        "unexpected end of archive".to_owned()
     } else {
         excerpt(message)
     };
     ImageError::Invalid(format!("{subject}: {reason}"))
 }
 
-/// Gives each entry to `take`, in order, up to the mark that ends the archive. What `take` leaves of an entry is skipped.
+/// Calls `visit` for each entry until the end-of-archive marker. Unread entry data is skipped.
 pub(super) fn for_each<R: Read>(
     reader: R,
     subject: &str,
@@ -96,14 +95,14 @@ pub(super) fn for_each<R: Read>(
         let Some(entry) = entries.next() else { return Ok(()) };
         let mut entry = entry.map_err(malformed)?;
         remaining.set(u64::MAX);
-        // The holes of sparse files are read as zeros, and cost the archive nothing.
+        // Holes in sparse files are read as zeros but occupy no space in the archive.
         length = length.saturating_add(entry.size());
         if length > MAX_UNPACKED {
-            let subject = format!("the length of all files in the {subject}");
+            let subject = format!("total file size of the {subject}");
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
         }
         visit(&mut entry)?;
-        // Otherwise the library would read it with the headers of the next one.
+        // Drain the entry so that its data is not charged to the next entry's header limit.
         io::copy(&mut entry, &mut io::sink()).map_err(malformed)?;
     }
 }
@@ -115,7 +114,7 @@ mod tests {
     use super::*;
     use crate::image::tests::fixture::{RawTar, header};
 
-    /// Reads from `head`, then endless zeros, and counts what was taken.
+    /// Yields a prefix followed by infinite zeros, and counts the bytes consumed.
     struct EndlessReader<'a>(&'a [u8], Rc<Cell<u64>>);
 
     impl Read for EndlessReader<'_> {
@@ -135,7 +134,7 @@ mod tests {
         sparse.as_gnu_mut().unwrap().isextended[0] = 1;
         sparse.set_size(1 << 30);
         sparse.set_cksum();
-        // A map that goes on and on: each of its blocks says that another one follows.
+        // An unterminated sparse map: every block sets the continuation flag.
         let mut block = [0_u8; 512];
         block[504] = 1;
         let map = block.repeat(4 << 10);
@@ -149,7 +148,7 @@ mod tests {
             let read =
                 for_each(EndlessReader(&head, Rc::clone(&consumed)), "layer archive", |_| Ok(()));
             let error = read.expect_err(subject).to_string();
-            assert!(error.contains("headers of an entry are longer than 1048576"), "{error}");
+            assert!(error.contains("entry headers exceed 1048576"), "{error}");
             assert!(consumed.get() <= MAX_HEADER_BYTES, "{subject}: {}", consumed.get());
         }
     }
@@ -159,13 +158,13 @@ mod tests {
         let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
         let read = |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
         for junk in [&b"junk"[..], &b"\x1b[2J\xff".repeat(200)] {
-            let expected = "invalid image: archive: this is no tar archive, or a damaged one";
+            let expected = "invalid image: archive: not a valid tar archive";
             assert_eq!(read(junk), expected);
         }
         for cut in [3000, 512 + 4999] {
             assert_eq!(
                 read(&archive[..cut]),
-                "invalid image: archive: its end is missing",
+                "invalid image: archive: unexpected end of archive",
                 "{cut}"
             );
         }

@@ -1,4 +1,4 @@
-//! Images that a node can do without, because they can be fetched again.
+//! Selects garbage collection candidates: images that can be fetched again.
 
 use std::time::SystemTime;
 
@@ -6,18 +6,19 @@ use super::ImageStore;
 use super::catalog::{Record, Records, repository};
 use super::error::Result;
 
-/// An image that came from a registry or another node, or was brought to one, or that has no name.
+/// Image that is untagged, or that was transferred to or from a registry or another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GcCandidate {
-    /// Of its manifest.
+    /// Manifest digest.
     pub digest: String,
     pub id: String,
-    /// Since when it is here.
+    /// Time at which the image was stored on this node.
     pub stored_at: SystemTime,
 }
 
 impl ImageStore {
-    /// All of them, whether something uses them or not. What was built, loaded or imported here may be nowhere else.
+    /// Returns all candidates, including images in use. Excludes images that were built, loaded or imported locally,
+    /// because they may have no other copy.
     pub async fn gc_candidates(&self) -> Result<Vec<GcCandidate>> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
@@ -38,8 +39,9 @@ impl ImageStore {
 }
 
 impl Records {
-    /// Images get a name with a digest when they are pulled or pushed, by which each tag of that repository can be fetched again.
-    /// A list has one from the beginning. And nobody will ask for one without any name.
+    /// Returns whether the image is untagged or every tag can be fetched again. Pulls and pushes record a digest
+    /// reference for the repository, which shows that a remote copy exists. Manifest lists are excluded because they
+    /// have a digest reference from creation.
     fn is_collectable(&self, record: &Record) -> bool {
         let is_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
         let has_repo_digest =

@@ -1,4 +1,4 @@
-//! Makes an image of one layer from a tar archive of a root file system.
+//! Imports a root filesystem tar archive as a single-layer image.
 
 use std::io::Read;
 
@@ -15,7 +15,7 @@ use super::new_image::NewImage;
 use super::{ImageStore, Inner};
 
 impl ImageStore {
-    /// Imports a root file system, plain or compressed in any usual way.
+    /// Imports a root filesystem archive, optionally compressed in any common format.
     pub async fn import(
         &self,
         rootfs_tar: impl Read + Send + 'static,
@@ -27,11 +27,11 @@ impl ImageStore {
             let digest = inner.import(rootfs_tar, new)?;
             inner.verify_complete(&digest, &task_names)
         });
-        // Unpacking shows at once whether this is an archive at all.
+        // Unpack immediately to verify that the input is an archive.
         self.unpack_and_tag(&imported.await?, names).await
     }
 
-    /// Does the same as [`Self::import`] with an asynchronous stream.
+    /// Like [`Self::import`], but reads from an asynchronous stream.
     pub async fn import_stream(
         &self,
         rootfs_tar: impl AsyncRead + Send + Unpin + 'static,
@@ -42,7 +42,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Stores the layer, the configuration and the manifest, and gives the digest of that. The image is not in the catalog yet.
+    /// Stores the layer, config and manifest, and returns the manifest digest. Does not add the image to the catalog.
     fn import(&self, rootfs_tar: impl Read, new: NewImage) -> Result<String> {
         let context = || "read the imported archive".to_owned();
         let archive = compression::as_layer(rootfs_tar).context(context)?;
@@ -67,7 +67,7 @@ impl Inner {
             created: new.created,
             config: new.config,
             rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![diff_id] },
-            // A step that says nothing would only change the digest.
+            // Omit an empty history entry, which would only change the digest.
             history: Some(step).filter(|step| *step != History::default()).into_iter().collect(),
         };
         let layers = vec![Descriptor::new(format.layer_media_type(), layer, size)];

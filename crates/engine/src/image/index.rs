@@ -1,5 +1,5 @@
-//! Images for several platforms under one name: an index, and all that it lists. The one for this machine is the image that
-//! containers run; the others are kept for nodes and registries.
+//! Multi-platform images: an index and its manifests under a single name. Containers run the image for the host
+//! platform; the remaining images are stored for transfer to other nodes and registries.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +9,23 @@ use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Plat
 use super::reference::Reference;
 use super::{ConfigFile, Image, ImageStore, Inner, Names};
 
-/// Most images of a list: there are fewer platforms.
+/// Maximum number of images in an index. Exceeds the number of existing platforms.
 pub(super) const MAX_INDEX_ENTRIES: usize = 64;
 
-/// An image that gets into a list.
+/// Image to add to a manifest list, or to annotate in one.
 #[derive(Clone, Debug, Default)]
 pub struct IndexEntrySpec {
-    /// Its name, digest or id.
+    /// Image name, digest or ID.
     pub image: String,
-    /// What it is said to be for, if it is in the list already. Empty: as before.
+    /// Platform override for an image that is already in the list. Empty fields are left unchanged.
     pub os: String,
     pub architecture: String,
     pub variant: String,
 }
 
 impl ImageStore {
-    /// Gives images of this node one name together. With `amend`, they get to those that have it. Returns the index's digest.
+    /// Creates a manifest list from local images and returns the index digest. With `amend`, the images are added to the
+    /// existing list of that name.
     pub async fn create_index(
         &self,
         name: &str,
@@ -33,13 +34,13 @@ impl ImageStore {
     ) -> Result<String> {
         let reference = Reference::parse(name)?;
         if reference.digest.is_some() {
-            let reason = "the name of a list cannot have a digest".to_owned();
+            let reason = "manifest list name must not contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: name.to_owned(), reason });
         }
         self.with_catalog_lock(move |inner| inner.create_index(&reference, images, amend)).await
     }
 
-    /// The image of this name for a platform, if it is here.
+    /// Returns the local image with this name for `platform`.
     pub async fn get_for_platform(&self, name: &str, platform: &Platform) -> Result<Image> {
         let (name, platform) = (name.to_owned(), platform.clone());
         self.with_inner(move |inner| {
@@ -58,7 +59,7 @@ impl ImageStore {
         .await
     }
 
-    /// The document that a name stands for: an index, or else the manifest of its image.
+    /// Returns the index for `name`, or the image manifest if the name does not refer to an index.
     pub async fn document(&self, name: &str) -> Result<Vec<u8>> {
         let name = name.to_owned();
         self.with_inner(move |inner| {
@@ -71,7 +72,7 @@ impl ImageStore {
 }
 
 impl Records {
-    /// The digest of the index that a name stands for, if it is one.
+    /// Returns the index digest if `name` refers to an index.
     pub(super) fn index_digest(&self, name: &str) -> Option<&String> {
         let reference = Reference::parse(name).ok()?;
         match &reference.digest {
@@ -103,7 +104,7 @@ impl Inner {
         }
         if entries.is_empty() || entries.len() > MAX_INDEX_ENTRIES {
             let message = format!(
-                "{name} would list {} images: want 1 to {MAX_INDEX_ENTRIES}",
+                "manifest list {name} would contain {} images: expected 1 to {MAX_INDEX_ENTRIES}",
                 entries.len()
             );
             return Err(ImageError::Invalid(message));
@@ -119,7 +120,7 @@ impl Inner {
         Ok(digest)
     }
 
-    /// What the list `name`, which has `entries`, is to say of an image.
+    /// Builds the descriptor for `spec` in the list `name`, which currently contains `entries`.
     fn resolve_entry(
         &self,
         records: &Records,
@@ -130,7 +131,7 @@ impl Inner {
         let IndexEntrySpec { image, os, architecture, variant } = spec;
         let digest = match records.find(&image) {
             Ok(record) => record.digest.clone(),
-            // It may be here for the sake of this list alone.
+            // The image may have no catalog record if only this list references it.
             Err(error) => {
                 let matching = entries.iter().find(|entry| image.ends_with(&entry.digest));
                 matching.ok_or(error)?.digest.clone()
@@ -141,7 +142,7 @@ impl Inner {
             return existing
                 .map_or_else(|| self.index_entry(&digest), |existing| Ok(existing.clone()));
         }
-        let unknown = || ImageError::Invalid(format!("{image} is not in the list {name}"));
+        let unknown = || ImageError::Invalid(format!("{image} is not in manifest list {name}"));
         let mut entry = existing.ok_or_else(unknown)?.clone();
         let previous = entry.platform.unwrap_or_else(Platform::host);
         let or_previous = |value: String, previous| if value.is_empty() { previous } else { value };
@@ -154,16 +155,16 @@ impl Inner {
         Ok(entry)
     }
 
-    /// Stores an index, and gives its digest.
+    /// Stores an index and returns it with its digest.
     pub(super) fn store_index(&self, manifests: Vec<Descriptor>) -> Result<(String, Index)> {
         let media_type = Some(OCI_INDEX.to_owned());
         let index = Index { schema_version: 2, media_type, manifests };
         let bytes = serde_json::to_vec(&index)
-            .map_err(|error| ImageError::Invalid(format!("an index cannot be written: {error}")))?;
+            .map_err(|error| ImageError::Invalid(format!("failed to serialize index: {error}")))?;
         Ok((self.blobs.put_bytes(&bytes)?.0, index))
     }
 
-    /// What an index says of an image by itself.
+    /// Builds an index entry from the image's manifest and config.
     pub(super) fn index_entry(&self, digest: &str) -> Result<Descriptor> {
         let manifest = self.manifest(digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
@@ -174,7 +175,7 @@ impl Inner {
         Ok(Descriptor { platform, ..Descriptor::new(media_type, digest.to_owned(), size) })
     }
 
-    /// Images that have no name but that of their list are no images of their own any more.
+    /// Removes the catalog records of unnamed images that are members of `index`.
     fn remove_unnamed_records(&self, index: &Index) -> Result<()> {
         let mut records = self.catalog.records().as_ref().clone();
         let members: BTreeSet<&str> =
@@ -195,7 +196,7 @@ impl Inner {
         }
     }
 
-    /// The digests of all content that a list has here, its own among them.
+    /// Returns the digests of the index and all of its locally stored content.
     pub(super) fn index_blobs(&self, index: &str) -> Vec<String> {
         let mut blobs = vec![index.to_owned()];
         let entries = self.index(index).map(|index| index.manifests).unwrap_or_default();
@@ -208,7 +209,7 @@ impl Inner {
         blobs
     }
 
-    /// The content of lists that names stand for in `before`, and none any more.
+    /// Returns the blobs of indexes that are named in `before` but not in `after`.
     pub(super) fn orphaned_index_blobs(
         &self,
         before: &Records,
@@ -219,7 +220,7 @@ impl Inner {
         orphaned.flat_map(|index| self.index_blobs(index)).collect()
     }
 
-    /// Removes content that nothing needs.
+    /// Deletes the candidate blobs that are no longer referenced.
     pub(super) fn remove_unreferenced(&self, candidates: &BTreeSet<String>) -> Result<()> {
         if candidates.is_empty() {
             return Ok(());
@@ -250,7 +251,11 @@ mod tests {
 
         assert_eq!(store.get("both:1").await.unwrap().id, native.id);
         assert_eq!(store.get_for_platform("both:1", &platform).await.unwrap().id, other.id);
-        assert_eq!(store.list().await.unwrap().len(), 1, "the other one has no name of its own");
+        assert_eq!(
+            store.list().await.unwrap().len(),
+            1,
+            "unnamed list member should not be listed"
+        );
         let distribution = store.distribution("both:1", None, None).await.unwrap();
         assert_eq!((&distribution.digest, distribution.platforms.len()), (&digest, 2));
         assert_eq!(
@@ -258,7 +263,7 @@ mod tests {
             distribution
         );
 
-        // An archive has all of them, and gives them back together.
+        // Saving and loading preserves all platforms.
         let archive = store.save(&["both:1".into()], Vec::new()).await.unwrap();
         let (_dir, other_store) = crate::image::tests::fixture::store().await;
         let loaded = other_store.load(std::io::Cursor::new(archive)).await.unwrap();

@@ -1,7 +1,7 @@
-//! Unpacked layers, in `layers/<chain id>/diff` under the store's root. Containers mount them as overlayfs.
+//! Unpacked layers, stored in `layers/<chain id>/diff` under the store root and mounted into containers with overlayfs.
 //!
-//! A folder is complete and verified before it gets its name. Callers that need the same layer at the same time wait for the
-//! first of them.
+//! A layer directory is renamed to its final path only after it is complete and verified. Concurrent requests for the
+//! same layer wait for the first to finish.
 
 use std::collections::HashMap;
 use std::fs;
@@ -21,21 +21,21 @@ use super::manifest::Layer;
 use super::unpack;
 use crate::removal;
 
-/// The folder with the layer's files, which overlayfs mounts.
+/// Directory containing the layer's files, used as an overlayfs lower directory.
 const DIFF_DIR: &str = "diff";
-/// The file beside it that holds the number of bytes of all its files.
+/// File containing the total size of the layer's files in bytes.
 const SIZE_FILE: &str = "size";
-/// The file beside it that exists until the layer is synced. It holds the id of the boot during which the layer was written.
+/// Marker file that exists until the layer is synced. Contains the ID of the boot in which the layer was written.
 const UNSYNCED_FILE: &str = "unsynced";
-/// The kernel's id of the present boot.
+/// Path of the kernel's current boot ID.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// One lock per name, forgotten when nobody holds it.
+/// Per-key async locks. Unused entries are pruned.
 #[derive(Debug, Default)]
 pub(super) struct KeyedLocks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl KeyedLocks {
-    /// Waits for the others that hold `key`.
+    /// Acquires the lock for `key`.
     pub(super) async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock();
@@ -51,7 +51,7 @@ impl KeyedLocks {
     }
 }
 
-/// The folder of unpacked layers.
+/// Store of unpacked layers.
 #[derive(Debug)]
 pub(super) struct Layers {
     dir: PathBuf,
@@ -69,8 +69,8 @@ impl Layers {
         Ok(layers)
     }
 
-    /// Removes layers that were not synced before the node went down, because their files may be empty. They are unpacked
-    /// again when they are needed.
+    /// Removes layers that were not synced before the last shutdown, because their files may be empty. They are unpacked
+    /// again on demand.
     fn remove_unsynced(&self) -> Result<()> {
         let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
         for chain in self.chain_ids()? {
@@ -78,35 +78,33 @@ impl Layers {
             if fs::read_to_string(dir.join(UNSYNCED_FILE))
                 .is_ok_and(|layer_boot| layer_boot != boot)
             {
-                tracing::info!(
-                    "removing layer {chain}, which was not synced before the node went down"
-                );
+                tracing::info!("removing layer {chain}: not synced before the last shutdown");
                 self.remove(&chain)?;
             }
         }
         Ok(())
     }
 
-    /// The folder of a layer, which need not exist.
+    /// Returns the layer's directory, which may not exist.
     pub(super) fn path(&self, chain_id: &str) -> Result<PathBuf> {
         Ok(self.dir.join(digest::hex_part(chain_id)?).join(DIFF_DIR))
     }
 
-    /// An empty folder, for an image without layers: overlayfs needs one.
+    /// Returns an empty directory for images without layers, because overlayfs requires a lower directory.
     pub(super) fn empty(&self) -> Result<PathBuf> {
         let path = self.dir.join("empty").join(DIFF_DIR);
-        fs::create_dir_all(&path).context(|| format!("create folder {}", path.display()))?;
+        fs::create_dir_all(&path).context(|| format!("create directory {}", path.display()))?;
         Ok(path)
     }
 
-    /// The number of bytes of a layer's files, or 0 if the layer is not unpacked.
+    /// Returns the total size of the layer's files in bytes, or 0 if the layer is not unpacked.
     fn size(&self, chain_id: &str) -> Result<u64> {
         let path = self.dir.join(digest::hex_part(chain_id)?).join(SIZE_FILE);
         let text = fs::read_to_string(path).unwrap_or_default();
         Ok(text.trim().parse().unwrap_or(0))
     }
 
-    /// Unpacks one of an image's layers, unless that was done before. The caller holds the chain's lock.
+    /// Unpacks an image layer unless it is already unpacked. The caller must hold the lock for the chain ID.
     pub(super) fn unpack(
         &self,
         blobs: &Blobs,
@@ -128,9 +126,9 @@ impl Layers {
             Ok(MAX_UNPACKED.saturating_sub(sizes.sum::<Result<_>>()?))
         };
         let size = unpack_verified(blobs, layer, &diff, remaining()?)?;
-        // Others were unpacked meanwhile.
+        // Check again because other layers may have been unpacked concurrently.
         if size > remaining()? {
-            let subject = "the size of the image's files".to_owned();
+            let subject = "unpacked image size".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
         }
         fs::write(temp.path().join(SIZE_FILE), size.to_string())
@@ -138,7 +136,7 @@ impl Layers {
             .context(context)?;
         let chain = path.parent().unwrap_or(&path);
         fs::rename(temp.path(), chain).context(context)?;
-        // The folder has been renamed, so the guard has nothing to delete.
+        // Disarm the guard now that the directory has been renamed.
         let _moved = temp.keep();
         sync_dir(&self.dir)?;
         sync_in_background(chain.to_owned());
@@ -147,9 +145,9 @@ impl Layers {
 
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
         let path = self.dir.join(digest::hex_part(chain_id)?);
-        // Renamed first, so that a crash half way leaves no folder that looks complete.
+        // Rename first so that a crash cannot leave a partially deleted layer that appears complete.
         let trash = tempfile::TempDir::new_in(&self.tmp)
-            .context(|| "create a temporary image folder".to_owned())?;
+            .context(|| "create a temporary image directory".to_owned())?;
         match fs::rename(&path, trash.path().join("removed")) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e).context(|| format!("remove layer {chain_id}")),
@@ -157,7 +155,7 @@ impl Layers {
         }
     }
 
-    /// The chain ids of all unpacked layers.
+    /// Returns the chain IDs of all unpacked layers.
     pub(super) fn chain_ids(&self) -> Result<Vec<String>> {
         let context = || "list the unpacked layers".to_owned();
         let mut chains = Vec::new();
@@ -171,21 +169,21 @@ impl Layers {
     }
 }
 
-/// Syncs the disk on a thread of its own, because this takes long while others write much.
+/// Syncs the filesystem on a background thread, because `syncfs` is slow under heavy write load.
 fn sync_in_background(layer: PathBuf) {
     let sync = move || {
         let synced = fs::File::open(&layer)
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
             .and_then(|()| fs::remove_file(layer.join(UNSYNCED_FILE)));
         if let Err(error) = synced {
-            tracing::warn!(%error, "could not sync {}", layer.display());
+            tracing::warn!(%error, "failed to sync {}", layer.display());
         }
     };
-    // If there is no thread, the layer stays marked and is unpacked again after the next boot.
+    // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the next boot.
     let _ = std::thread::Builder::new().name("sync-layer".to_owned()).spawn(sync);
 }
 
-/// Unpacks a layer and compares its digest with that in the image's configuration.
+/// Unpacks a layer and verifies its diff ID against the image config.
 fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Result<u64> {
     let (file, _) = blobs.open_blob(&layer.digest).map_err(|error| match error {
         ImageError::NotFound(digest) => {
@@ -198,7 +196,7 @@ fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Res
     let mut decoded = HashingReader::new(decoded, MAX_BLOB);
     let size = unpack::unpack(&mut decoded, diff, quota)?;
     let (diff_id, _) = decoded.finish().context(|| format!("read {subject}"))?;
-    blobs::verify(&format!("the uncompressed {subject}"), &layer.diff_id, &diff_id)?;
+    blobs::verify(&format!("uncompressed {subject}"), &layer.diff_id, &diff_id)?;
     Ok(size)
 }
 

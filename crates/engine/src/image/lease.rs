@@ -1,4 +1,4 @@
-//! Makes images layer by layer, as builds do. The layers belong to no image until the last step.
+//! Incremental image creation for builds. Leases protect layers from deletion until the image is assembled.
 
 use std::io::{self, PipeWriter};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::manifest::{Descriptor, Image, Layer, Platform};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
 
-/// All that an image is made of.
+/// Components of an image.
 #[derive(Clone, Debug, Default)]
 pub struct ImageParts {
     pub new: NewImage,
@@ -18,7 +18,7 @@ pub struct ImageParts {
     pub history: Vec<History>,
 }
 
-/// Keeps layers that no image has yet, until it is dropped.
+/// Lease that protects unreferenced layers from deletion until it is dropped.
 #[derive(Debug)]
 pub struct LayerLease {
     inner: Arc<Inner>,
@@ -26,7 +26,7 @@ pub struct LayerLease {
 }
 
 impl LayerLease {
-    /// Keeps these as well.
+    /// Adds layers to the lease.
     pub fn add(&self, layers: &[Layer]) {
         let mut leases = self.inner.leases.lock();
         leases.entry(self.id).or_default().extend_from_slice(layers);
@@ -40,7 +40,7 @@ impl Drop for LayerLease {
 }
 
 impl ImageStore {
-    /// Begins to keep layers.
+    /// Creates an empty lease.
     pub fn lease(&self) -> LayerLease {
         let mut leases = self.inner.leases.lock();
         let id = leases.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -48,7 +48,7 @@ impl ImageStore {
         LayerLease { inner: self.inner.clone(), id }
     }
 
-    /// Makes a layer on top of others, whose archive `write` writes. `None` if that has no entries.
+    /// Creates a layer on top of `parents` from the archive produced by `write`. Returns `None` if the archive is empty.
     pub async fn add_layer(
         &self,
         parents: &[Layer],
@@ -56,7 +56,7 @@ impl ImageStore {
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Option<Layer>> {
         let parent = parents.last().map(|layer| layer.chain_id.clone());
-        // Nothing removes it before it is held.
+        // Holding this lock prevents the blob from being deleted before it is leased.
         let lock = self.inner.catalog_lock.clone();
         let guard = Arc::new(());
         let alive = Arc::downgrade(&guard);
@@ -71,7 +71,7 @@ impl ImageStore {
         Ok(Some(layer))
     }
 
-    /// Makes an image of layers that are here.
+    /// Creates an image from locally stored layers.
     pub async fn assemble(
         &self,
         new: NewImage,
@@ -88,7 +88,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Stores the documents of an image whose layers are here, and gives the digest of its manifest.
+    /// Stores the config and manifest for existing layers and returns the manifest digest.
     pub(super) fn assemble(
         &self,
         new: NewImage,

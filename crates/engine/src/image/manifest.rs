@@ -1,8 +1,7 @@
-//! Manifests and indexes of images, in OCI's and Docker's formats, and the [`Image`] made from a manifest and its
-//! configuration. Pure.
+//! OCI and Docker manifests and indexes, and the [`Image`] type built from a manifest and its config. Performs no I/O.
 //!
-//! The types are not those of the crate `oci-spec`, which refuses documents that Docker accepts, such as descriptors without a
-//! media type.
+//! The `oci-spec` crate's types are not used because they reject documents that Docker accepts, such as descriptors
+//! without a media type.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +22,7 @@ pub(super) const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 pub(super) const LAYER_GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 pub(super) const LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 
-/// Types of an image's configuration. Old tools name none, or a general one.
+/// Accepted config media types. Older tools omit the type or use a generic one.
 const CONFIG_MEDIA_TYPES: [&str; 5] = [
     OCI_CONFIG,
     "application/vnd.docker.container.image.v1+json",
@@ -32,9 +31,9 @@ const CONFIG_MEDIA_TYPES: [&str; 5] = [
     "application/json",
 ];
 
-/// Operating systems that are known without an architecture.
+/// Operating systems that can be specified without an architecture.
 const OPERATING_SYSTEMS: [&str; 4] = ["linux", "windows", "darwin", "freebsd"];
-/// Architectures that are known without an operating system, each with the other names that it has.
+/// Architectures that can be specified without an OS. Each canonical name is followed by its aliases.
 const ARCHITECTURES: [&[&str]; 9] = [
     &["amd64", "x86_64", "x86-64"],
     &["arm64", "aarch64"],
@@ -47,12 +46,12 @@ const ARCHITECTURES: [&[&str]; 9] = [
     &["mips64le"],
 ];
 
-/// Most platforms that an error lists if the wanted one is missing.
+/// Maximum number of available platforms listed in a platform mismatch error.
 const MAX_REPORTED_PLATFORMS: usize = 20;
-/// Most layers of an image: the kernel's limit for lower directories of an overlay.
+/// Maximum number of layers per image. Matches the kernel's limit on overlayfs lower directories.
 const MAX_LAYERS: usize = 500;
 
-/// Refers to a blob.
+/// OCI content descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Descriptor {
@@ -73,13 +72,13 @@ impl Descriptor {
         Self { media_type, digest, size, platform: None, annotations: BTreeMap::new() }
     }
 
-    /// Whether an index means an image by it. Signatures and other attachments have the platform `unknown`.
+    /// Returns whether this index entry is an image. Signatures and other artifacts use the platform `unknown`.
     pub(super) fn is_image(&self) -> bool {
         self.platform.as_ref().is_none_or(|platform| platform.os != "unknown")
     }
 }
 
-/// An image manifest: its configuration and its layers, bottom first.
+/// Image manifest: the config and the layers, base layer first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Manifest {
@@ -91,28 +90,28 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
-    /// An OCI manifest. The order of its fields is fixed, so the same content always has the same digest.
+    /// Creates an OCI manifest. Field order is fixed, so identical content always produces the same digest.
     pub(super) fn oci(config: Descriptor, layers: Vec<Descriptor>) -> Self {
         Self { schema_version: 2, media_type: Some(OCI_MANIFEST.to_owned()), config, layers }
     }
 
-    /// Fails if this is something else that registries keep in the same way, such as a chart.
+    /// Fails if the manifest describes a non-image artifact, such as a Helm chart.
     pub(super) fn check_config_type(&self) -> Result<()> {
         let kind = self.config.media_type.as_str();
         if CONFIG_MEDIA_TYPES.contains(&kind) {
             return Ok(());
         }
-        let message = format!("it is none, but has a configuration of type {}", excerpt(kind));
+        let message = format!("not a container image: config media type is {}", excerpt(kind));
         Err(ImageError::Unsupported(message))
     }
 
-    /// The configuration and the layers.
+    /// Returns the config and layer descriptors.
     pub(super) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         std::iter::once(&self.config).chain(&self.layers)
     }
 }
 
-/// A list of images, one per platform, or of other indexes.
+/// Image index: a list of per-platform manifests or nested indexes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Index {
@@ -123,7 +122,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// The entry for the platform `wanted`. A single entry without a platform fits too.
+    /// Selects the entry for `target`. A sole entry without a platform also matches.
     pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
         let is_compatible = |entry: &&Descriptor| {
             entry.platform.as_ref().is_some_and(|p| p.is_compatible_with(target))
@@ -135,7 +134,7 @@ impl Index {
         let entry =
             entries().find(is_exact).or_else(|| entries().find(is_compatible)).or_else(sole_entry);
         if self.manifests.is_empty() {
-            return Err(ImageError::Invalid(format!("{name} is a list without images")));
+            return Err(ImageError::Invalid(format!("manifest list {name} is empty")));
         }
         let entry = entry.ok_or_else(|| ImageError::NoMatchingPlatform {
             reference: name.to_owned(),
@@ -150,21 +149,21 @@ impl Index {
     }
 }
 
-/// What a tag refers to.
+/// Manifest or index.
 pub(super) enum Document {
     Manifest(Manifest),
     Index(Index),
 }
 
 impl Document {
-    /// Distinguishes both by their fields, because the media type is optional.
+    /// Parses either document type, detecting it from its fields because the media type is optional.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
         let value: serde_json::Value = parse_json(bytes, "manifest")?;
         let schema = value.get("schemaVersion").and_then(serde_json::Value::as_u64);
         if schema != Some(2) {
             return Err(ImageError::Unsupported(match schema {
                 Some(n) => format!("manifest schema version {n}, expected 2"),
-                None => "a manifest without a schema version".to_owned(),
+                None => "manifest has no schema version".to_owned(),
             }));
         }
         if value.get("manifests").is_some() {
@@ -175,14 +174,14 @@ impl Document {
             digest::hex_part(&blob.digest)?;
         }
         if manifest.layers.len() > MAX_LAYERS {
-            let subject = "the number of layers".to_owned();
+            let subject = "number of layers".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
         }
         Ok(Self::Manifest(manifest))
     }
 }
 
-/// The operating system and processor that an image is for.
+/// Target operating system and CPU architecture of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Platform {
     pub os: String,
@@ -192,7 +191,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// The platform of this machine.
+    /// Returns the host platform.
     pub fn host() -> Self {
         let (architecture, variant) = match std::env::consts::ARCH {
             "x86_64" => ("amd64", None),
@@ -208,7 +207,7 @@ impl Platform {
         }
     }
 
-    /// Whether an image for `self` runs on `wanted`. A missing variant fits all variants.
+    /// Returns whether an image built for `self` runs on `target`. A missing variant matches any variant.
     pub fn is_compatible_with(&self, target: &Self) -> bool {
         self.os == target.os
             && self.architecture == target.architecture
@@ -221,7 +220,7 @@ impl Platform {
 impl std::str::FromStr for Platform {
     type Err = ImageError;
 
-    /// Parses `os/architecture[/variant]`, or one of the first two. This machine's platform has the other one.
+    /// Parses `os/architecture[/variant]`, or only an OS or architecture. The missing component defaults to the host's.
     fn from_str(text: &str) -> Result<Self> {
         let host = Self::host();
         let lower = text.to_ascii_lowercase();
@@ -257,21 +256,21 @@ impl std::fmt::Display for Platform {
     }
 }
 
-/// One layer of an image.
+/// Image layer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// Digest of the blob, which may be compressed.
+    /// Digest of the stored, possibly compressed, blob.
     pub digest: String,
-    /// Length of the blob in bytes.
+    /// Blob size in bytes.
     pub size: u64,
     /// Digest of the uncompressed tar.
     pub diff_id: String,
-    /// Digest of this layer and all below it.
+    /// OCI chain ID, which identifies this layer together with its ancestors.
     pub chain_id: String,
 }
 
 impl Layer {
-    /// The digest of a layer and all below it, by that of those.
+    /// Computes a layer's chain ID from its parent's chain ID and its own diff ID.
     pub fn compute_chain_id(parent: Option<&str>, diff_id: &str) -> String {
         match parent {
             None => diff_id.to_owned(),
@@ -280,31 +279,31 @@ impl Layer {
     }
 }
 
-/// An image of this node.
+/// Locally stored image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// Digest of the manifest, to which services are pinned.
+    /// Manifest digest. Services are pinned to this value.
     pub digest: String,
-    /// Digest of the configuration, which users know as the image's id.
+    /// Config digest, displayed to users as the image ID.
     pub id: String,
-    /// Names with tags, in their short form, sorted.
+    /// Sorted `name:tag` references in familiar form.
     pub repo_tags: Vec<String>,
-    /// Names with digests, in their short form, sorted.
+    /// Sorted `name@digest` references in familiar form.
     pub repo_digests: Vec<String>,
     pub config: ImageConfig,
     pub platform: Platform,
-    /// Bytes of all blobs as they are stored.
+    /// Total stored size of all blobs in bytes.
     pub size: u64,
-    /// The time in RFC 3339, if the configuration has one.
+    /// Creation time in RFC 3339 format, if specified in the config.
     pub created: Option<String>,
-    /// The lowest layer comes first.
+    /// Layers, base layer first.
     pub layers: Vec<Layer>,
-    /// The steps by which the image was made, oldest first.
+    /// Build history, oldest entry first.
     pub history: Vec<History>,
 }
 
 impl Image {
-    /// Combines a manifest with its configuration. Both must have the same number of layers.
+    /// Builds an image from a manifest and its config. Fails if their layer counts differ.
     pub(super) fn build(digest: &str, manifest: &Manifest, config: ConfigFile) -> Result<Self> {
         let diff_ids = config.rootfs.diff_ids;
         if diff_ids.len() != manifest.layers.len() {

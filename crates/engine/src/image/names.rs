@@ -1,24 +1,24 @@
-//! The names that an image receives when it is recorded. Pure.
+//! Names assigned to an image when it is added to the catalog. Performs no I/O.
 
 use std::collections::BTreeSet;
 
 use super::reference::Reference;
 use super::restriction::Restriction;
 
-/// Names to give to an image.
+/// Set of names to assign to an image.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     pub tags: BTreeSet<String>,
     pub digests: BTreeSet<String>,
-    /// The stack that gains access to the image.
+    /// Stack that is granted access to the image.
     pub stack: Option<String>,
-    /// The digest of the index that the tags stand for, if the image is one of several.
+    /// Digest of the index that the tags refer to, for multi-platform images.
     pub list: Option<String>,
 }
 
 impl Names {
-    /// Returns the names for a pull or a transfer of this reference: its name with `digest`, and its tag. A reference with a
-    /// digest never creates a tag, because nothing verifies that the tag refers to that digest.
+    /// Returns the names for a pull or transfer of `reference`: its name with `digest`, and its tag. A reference with a
+    /// digest never creates a tag, because the tag is not verified against that digest.
     pub(super) fn from_reference(reference: &Reference, digest: &str) -> Self {
         Self {
             tags: reference.digest.is_none().then(|| reference.familiar()).into_iter().collect(),
@@ -34,7 +34,7 @@ impl Names {
         Self { tags: BTreeSet::new(), stack: Some(restriction.stack.clone()), ..self }
     }
 
-    /// Notes that the tags stand for all images of the index with this digest, by which the image is found as well then.
+    /// Points the tags at the index with this digest, and adds `name@digest` references for the index.
     pub(super) fn set_index(&mut self, digest: String) {
         let name =
             |tag: &String| tag.rsplit_once(':').map_or(tag.clone(), |(name, _)| name.to_owned());

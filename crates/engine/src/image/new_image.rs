@@ -1,4 +1,4 @@
-//! Makes images from files that are on this node: their configuration, and what is written down about where they come from.
+//! Configuration and provenance metadata for images created from local files.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,38 +10,38 @@ use super::manifest::{Descriptor, Image, Manifest, OCI_CONFIG, Platform};
 use super::reference::Reference;
 use super::{ImageStore, Inner, Names};
 
-/// What a new image says of itself, beside its files.
+/// Metadata for a new image.
 #[derive(Clone, Debug, Default)]
 pub struct NewImage {
-    /// Its name, which is taken from the image that had it. An image may also have none.
+    /// Optional name. If another image has this name, the name moves to the new image.
     pub name: Option<String>,
     pub config: ImageConfig,
     pub origin: Origin,
-    /// The time in RFC 3339. Without it, the image has the same digest wherever it is made.
+    /// Creation time in RFC 3339 format. If omitted, the image digest is reproducible across nodes.
     pub created: Option<String>,
-    /// What it runs on. The default is this machine's.
+    /// Target platform. Defaults to the host platform.
     pub platform: Option<Platform>,
 }
 
 impl NewImage {
-    /// One with this name.
+    /// Creates default metadata with the specified name.
     pub fn named(name: &str) -> Self {
         Self { name: Some(name.to_owned()), ..Self::default() }
     }
 
-    /// The names that it gets. Fails if its name cannot be one.
+    /// Returns the names to assign. Fails if the name is invalid or contains a digest.
     pub(super) fn names(&self) -> Result<Names> {
         let Some(name) = &self.name else { return Ok(Names::default()) };
         let reference = Reference::parse(name)?;
         if reference.digest.is_some() {
-            let reason = "the name of a new image cannot have a digest".to_owned();
+            let reason = "new image name must not contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: name.clone(), reason });
         }
         Ok(Names { tags: [reference.familiar()].into(), ..Names::default() })
     }
 }
 
-/// Who made an image, and of what. Only people read it.
+/// Image provenance. Informational only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {
@@ -49,18 +49,18 @@ pub struct Origin {
     pub author: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub comment: String,
-    /// The id of the container whose files it has.
+    /// ID of the container from which the image was created.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub container: String,
-    /// What that container ran.
+    /// Configuration of the source container.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub container_config: Value,
-    /// The id of that container's image.
+    /// ID of the source container's image.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parent: String,
 }
 
-/// The document of an image's configuration.
+/// Serialized form of an image config.
 #[derive(Serialize)]
 struct ConfigDocument<'a> {
     #[serde(flatten)]
@@ -70,7 +70,7 @@ struct ConfigDocument<'a> {
 }
 
 impl ImageStore {
-    /// Where an image comes from, as far as it says so.
+    /// Returns the provenance recorded in the image config, if any.
     pub async fn origin(&self, image: &Image) -> Result<Origin> {
         let id = image.id.clone();
         let bytes = self.with_inner(move |inner| inner.blobs.read_json(&id)).await?;
@@ -79,8 +79,8 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Stores the configuration and the manifest of an image whose layers are stored. Returns the digests of the manifest and of
-    /// the configuration. The image is not in the catalog yet.
+    /// Stores the config and manifest for existing layers and returns the manifest and config digests. Does not add the
+    /// image to the catalog.
     pub(super) fn store_documents(
         &self,
         config: &ConfigFile,
@@ -88,7 +88,7 @@ impl Inner {
         layers: Vec<Descriptor>,
     ) -> Result<(String, String)> {
         let bytes = serde_json::to_vec(&ConfigDocument { config, origin })
-            .map_err(|e| ImageError::Invalid(format!("configuration cannot be written: {e}")))?;
+            .map_err(|e| ImageError::Invalid(format!("failed to serialize image config: {e}")))?;
         let (id, size) = self.blobs.put_bytes(&bytes)?;
         let manifest = Manifest::oci(Descriptor::new(OCI_CONFIG, id.clone(), size), layers);
         Ok((store_manifest(self, &manifest)?, id))

@@ -1,7 +1,7 @@
-//! Pulls images from registries that speak the OCI distribution protocol.
+//! Pulls images using the OCI distribution protocol.
 //!
-//! The manifest comes first, then the missing layers, a few at a time. A later pull continues the downloads of an interrupted
-//! one. All content is verified by its digest. Credentials are neither stored nor logged.
+//! The manifest is fetched first, followed by the missing layers in parallel. Interrupted downloads are resumed by the
+//! next pull. All content is verified against its digest. Credentials are never stored or logged.
 
 #[cfg(test)]
 mod access_tests;
@@ -24,53 +24,54 @@ use super::reference::Reference;
 use super::registry::{self, Registry, RegistryAuth};
 use super::{Image, ImageStore, Names, Restriction, blobs, digest};
 
-/// Layers that are fetched at the same time. Docker fetches three; registries rarely allow a client more than a few.
+/// Maximum number of concurrent layer downloads. Docker uses three; registries rarely allow more than a few per client.
 const MAX_CONCURRENT_LAYERS: usize = 4;
-/// Time between two looks whether a blob has come from elsewhere during its download.
+/// Interval for checking whether a blob being downloaded has arrived from another source.
 const BLOB_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The folder of unfinished downloads.
+/// Directory for incomplete downloads.
 pub(super) const PARTIAL_DIR: &str = "partial";
 
-/// Options of a pull.
+/// Options for [`ImageStore::pull`].
 #[derive(Clone, Debug, Default)]
 pub struct PullOptions {
-    /// The platform to choose from an image for several platforms. The default is that of this machine.
+    /// Platform to select from a multi-platform image. Defaults to the host platform.
     pub platform: Option<Platform>,
     pub auth: Option<RegistryAuth>,
-    /// How long a registry may send nothing before the pull fails. The default is 30 s.
+    /// Maximum time to wait for data from the registry. Defaults to 30 seconds.
     pub response_timeout: Option<Duration>,
-    /// Whether the image gets no name, because that for this machine has it.
+    /// Whether to store the image without a name, because the name belongs to the host platform's image.
     pub unnamed: bool,
-    /// Set for the image of an operator's task. The registry must then also send the blobs that only other stacks have cached.
+    /// Set when pulling for an operator's task. Blobs cached only by other stacks must then be downloaded again from the
+    /// registry.
     pub restriction: Option<Restriction>,
 }
 
-/// The progress of one layer of a pull.
+/// Pull progress for a single layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullProgress {
-    /// Digest of the layer's blob.
+    /// Layer blob digest.
     pub digest: String,
     pub step: PullStep,
-    /// Bytes that have arrived.
+    /// Bytes received.
     pub current: u64,
-    /// The blob's length in bytes.
+    /// Blob size in bytes.
     pub total: u64,
 }
 
-/// The state of a blob in a pull.
+/// State of a blob during a pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullStep {
-    /// The node had the blob before.
+    /// The blob already exists locally.
     Exists,
     Downloading,
-    /// The blob has arrived and has the right digest.
+    /// The blob has been downloaded and verified.
     Complete,
-    /// All layers are being unpacked. Only the top one is reported.
+    /// The layers are being unpacked. Reported only for the top layer.
     Unpacking,
 }
 
 impl ImageStore {
-    /// Pulls an image and unpacks it. `progress` is called often and must not block.
+    /// Pulls and unpacks an image. `progress` is called frequently and must not block.
     pub async fn pull(
         &self,
         name: &str,
@@ -85,9 +86,9 @@ impl ImageStore {
         let platform = platform.unwrap_or_else(Platform::host);
         for mirror in mirrors {
             match self.pull_from(&mirror, &platform, &options, &progress).await {
-                // Another source would not make room.
+                // Trying another source cannot fix a lack of disk space.
                 Err(error) if !matches!(error, ImageError::InsufficientSpace(_)) => {
-                    tracing::info!(image = name, %error, "a mirror does not help");
+                    tracing::info!(image = name, %error, "failed to pull from mirror");
                 }
                 result => return result,
             }
@@ -147,12 +148,12 @@ impl ImageStore {
         self.unpack_and_tag(&image, names).await
     }
 
-    /// Fails unless the registry (`host[:port]`) accepts the credentials. Stores nothing.
+    /// Verifies credentials against the registry (`host[:port]`) without storing them.
     pub async fn log_in(&self, registry: &str, auth: &RegistryAuth) -> Result<()> {
         registry::log_in(&self.inner.registries, registry, auth).await
     }
 
-    /// Fetches the manifest, by way of an index if there is one, and stores both.
+    /// Fetches and stores the manifest, resolving and storing the index first if there is one.
     async fn resolve_manifest(
         &self,
         registry: &Registry,
@@ -171,15 +172,15 @@ impl ImageStore {
         let entry = index.select(&reference.to_string(), platform)?;
         let (bytes, digest) = registry.manifest(Some(&entry.digest)).await?;
         let Document::Manifest(manifest) = Document::parse(&bytes)? else {
-            let reason = format!("index entry {digest} is an index again");
+            let reason = format!("nested index {digest}");
             return Err(ImageError::Unsupported(reason));
         };
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
         Ok(ResolvedManifest { digest, pinned, manifest })
     }
 
-    /// Fetches one blob if it is missing. Pulls that want the same blob of the same registry wait for each other; those from
-    /// another one do not, because a registry may send as slowly as it likes.
+    /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per registry, so that a slow
+    /// registry cannot block pulls from other registries.
     async fn fetch(
         &self,
         registry: &Registry,
@@ -210,14 +211,14 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Waits until the node has the blob: a faster registry or another node may send it meanwhile.
+    /// Waits until the blob exists locally, for example because a faster registry or another node supplied it.
     async fn wait_for_blob(&self, digest: &str) {
         while !self.has_blob(digest).await {
             tokio::time::sleep(BLOB_POLL_INTERVAL).await;
         }
     }
 
-    /// The file of an unfinished download, which outlives a restart.
+    /// Returns the path of the partial download, which persists across restarts.
     fn partial_path(&self, registry: &str, digest: &str) -> Result<PathBuf> {
         let dir = self.inner.root.join(PARTIAL_DIR);
         blobs::create_private_dir(&dir)?;
@@ -225,16 +226,17 @@ impl ImageStore {
     }
 }
 
-/// The registry is part of the name, so that no registry can damage the download from another one.
+/// Returns the file name for a partial download. The name includes the registry so that one registry cannot corrupt a
+/// download from another.
 fn partial_name(registry: &str, digest: &str) -> Result<String> {
     let registry = digest::from_bytes(registry.as_bytes());
     Ok(format!("{}-{}", digest::hex_part(digest)?, digest::hex_part(&registry)?))
 }
 
 struct ResolvedManifest {
-    /// The manifest's digest.
+    /// Manifest digest.
     digest: String,
-    /// The digest of the document that the name refers to, which is the manifest or an index.
+    /// Digest of the manifest or index that the name resolves to.
     pinned: String,
     manifest: Manifest,
 }

@@ -1,5 +1,5 @@
-//! Pushes images to registries that speak the OCI distribution protocol, as they are stored here: an image keeps its digest, and
-//! so does a list of images for several platforms.
+//! Pushes images using the OCI distribution protocol. Content is uploaded exactly as stored, which preserves image and
+//! index digests.
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 
@@ -10,41 +10,41 @@ use super::registry::{Registry, RegistryAuth, retry};
 use super::{ImageStore, Names, digest};
 use crate::excerpt::excerpt;
 
-/// Layers that are sent at the same time, as many as Docker sends.
+/// Maximum number of concurrent layer uploads. Matches Docker.
 const MAX_CONCURRENT_LAYERS: usize = 5;
 
-/// The progress of one layer of a push.
+/// Push progress for a single layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushProgress {
-    /// Digest of the layer's blob.
+    /// Layer blob digest.
     pub digest: String,
     pub step: PushStep,
-    /// Bytes that were sent.
+    /// Bytes sent.
     pub current: u64,
-    /// The blob's length in bytes.
+    /// Blob size in bytes.
     pub total: u64,
 }
 
-/// The state of a layer in a push.
+/// State of a layer during a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushStep {
-    /// The registry had the layer before.
+    /// The layer already exists in the registry.
     Exists,
     Sending,
     Complete,
 }
 
-/// What the registry has now.
+/// Result of a successful push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushResult {
-    /// Digest of the manifest.
+    /// Manifest digest.
     pub digest: String,
-    /// The manifest's length in bytes.
+    /// Manifest size in bytes.
     pub size: u64,
 }
 
 impl ImageStore {
-    /// Pushes an image by one of its names, which says where. `progress` is called often and must not block.
+    /// Pushes an image to the registry specified by `name`. `progress` is called frequently and must not block.
     pub async fn push(
         &self,
         name: &str,
@@ -80,7 +80,7 @@ impl ImageStore {
         Ok(PushResult { digest, size })
     }
 
-    /// Sends an image of an index. It has no tag of its own there.
+    /// Uploads an index member by digest, without a tag.
     async fn send_index_entry(
         &self,
         registry: &Registry,
@@ -90,7 +90,7 @@ impl ImageStore {
         let digest = entry.digest.clone();
         let bytes = self.with_inner(move |inner| inner.blobs.read_json(&digest)).await?;
         let Document::Manifest(manifest) = Document::parse(&bytes)? else {
-            let reason = format!("index entry {} is an index again", entry.digest);
+            let reason = format!("nested index {}", entry.digest);
             return Err(ImageError::Unsupported(reason));
         };
         self.send_content(registry, &manifest, progress).await?;
@@ -98,7 +98,7 @@ impl ImageStore {
         registry.put_manifest(Some(&entry.digest), media_type, bytes).await
     }
 
-    /// Sends the layers and the configuration of an image.
+    /// Uploads an image's layers and config.
     async fn send_content(
         &self,
         registry: &Registry,
@@ -113,7 +113,7 @@ impl ImageStore {
         self.send(registry, manifest.config.clone(), |_| ()).await
     }
 
-    /// Sends one blob unless the registry has it, and again if the registry has no time.
+    /// Uploads a blob unless it already exists, retrying if the registry is busy.
     async fn send(
         &self,
         registry: &Registry,
@@ -151,7 +151,7 @@ impl ImageStore {
     }
 }
 
-/// The error of a push instead of that of a pull.
+/// Converts a registry error, which is worded for pulls, into [`ImageError::Push`].
 fn to_push_error(reference: &Reference, error: ImageError) -> ImageError {
     let reason = match error {
         ImageError::Unauthorized { reason, .. } => format!("not authorized: {}", excerpt(reason)),
@@ -160,11 +160,11 @@ fn to_push_error(reference: &Reference, error: ImageError) -> ImageError {
                 .to_owned()
         }
         ImageError::Unreachable { reason, .. } => {
-            format!("it is unreachable: {}", excerpt(reason))
+            format!("registry is unreachable: {}", excerpt(reason))
         }
-        ImageError::Timeout { .. } => "it did not answer in time".to_owned(),
-        ImageError::NotInRegistry { .. } => "it has no such repository".to_owned(),
-        // It names the remedy, in words of this program.
+        ImageError::Timeout { .. } => "request timed out".to_owned(),
+        ImageError::NotInRegistry { .. } => "repository not found".to_owned(),
+        // The reason is generated locally and includes a remediation hint, so it is not truncated.
         ImageError::Untrusted { reason, .. } => reason,
         ImageError::Busy { reason, .. } | ImageError::Registry { reason, .. } => excerpt(reason),
         other => return other,

@@ -1,12 +1,12 @@
-//! Finds the images of a store that has lost its list of images: every manifest whose content is complete is an image.
-//! Only the names are lost then. Without this, all content would count as left behind by a crash, and be removed.
+//! Rebuilds a lost catalog from the content store. Every manifest with complete content is recovered as an image, so
+//! only names are lost. Without recovery, all content would be treated as orphaned and deleted.
 
 use super::Inner;
 use super::catalog::{Record, Records};
 use super::error::Result;
 
 impl Inner {
-    /// Makes the list anew if there is none. Only while nothing else uses the store.
+    /// Rebuilds the catalog if it is missing. Requires exclusive access to the store.
     pub(super) fn recover_records(&self) -> Result<()> {
         if !self.catalog.is_missing() {
             return Ok(());
@@ -21,14 +21,14 @@ impl Inner {
         if recovered > 0 {
             tracing::warn!(
                 recovered,
-                "the list of images was lost; the images are kept without their names"
+                "image catalog is missing; recovered images without their names"
             );
             self.catalog.publish(records)?;
         }
         Ok(())
     }
 
-    /// The image whose manifest has this digest, unless it is something else or incomplete.
+    /// Returns a record for `digest` if it identifies an image manifest with complete content.
     fn complete_image(&self, digest: String) -> Option<Record> {
         let manifest = self.manifest(&digest).ok()?;
         let id = manifest.config.digest.clone();

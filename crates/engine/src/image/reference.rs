@@ -1,6 +1,6 @@
-//! Names of images: `[host/]path[:tag][@digest]`, normalised as Docker does. Pure.
+//! Image references (`[host/]path[:tag][@digest]`), normalized according to Docker's rules. Performs no I/O.
 //!
-//! The types are not those of a registry client's crate, whose errors do not say which part of a name is wrong.
+//! Registry client crates are not used for parsing because their errors do not identify the invalid component.
 
 use std::fmt;
 
@@ -13,21 +13,21 @@ const DEFAULT_TAG: &str = "latest";
 const MAX_NAME_LEN: usize = 255;
 const MAX_TAG_LEN: usize = 128;
 
-/// A normalised image name. `busybox` is `docker.io/library/busybox:latest`.
+/// Normalized image reference. For example, `busybox` becomes `docker.io/library/busybox:latest`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reference {
-    /// Host of the registry, with its port when one was given.
+    /// Registry host, including the port if specified.
     pub registry: String,
-    /// Path within the registry.
+    /// Repository path within the registry.
     pub repository: String,
-    /// `None` only beside a digest.
+    /// Tag. `None` only if the reference has a digest.
     pub tag: Option<String>,
-    /// `sha256:…`
+    /// Digest in `sha256:…` form.
     pub digest: Option<String>,
 }
 
 impl Reference {
-    /// Parses and normalises; says which part is wrong.
+    /// Parses and normalizes a reference. Errors identify the invalid component.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |reason: &str| ImageError::InvalidReference {
             reference: text.to_owned(),
@@ -35,8 +35,9 @@ impl Reference {
         };
         let (rest, digest) = match text.split_once('@') {
             Some((rest, digest)) => {
-                digest::hex_part(digest)
-                    .map_err(|_| invalid("the digest must be sha256: and 64 hexadecimal digits"))?;
+                digest::hex_part(digest).map_err(|_| {
+                    invalid("digest must be sha256: followed by 64 hexadecimal digits")
+                })?;
                 (rest, Some(digest.to_owned()))
             }
             None => (text, None),
@@ -46,21 +47,22 @@ impl Reference {
             _ => (rest, None),
         };
         if tag.is_some_and(|tag| !is_tag(tag)) {
-            return Err(invalid("a tag is up to 128 letters, digits, '_', '.' and '-'"));
+            return Err(invalid("tag must be 1 to 128 letters, digits, '_', '.' or '-'"));
         }
         if name.is_empty() {
-            return Err(invalid("the name is empty"));
+            return Err(invalid("repository name is empty"));
         }
         let (registry, repository) = split_registry(name);
         if !is_host(&registry) {
-            return Err(invalid("the registry's host is malformed"));
+            return Err(invalid("invalid registry host"));
         }
         if repository.len() + registry.len() >= MAX_NAME_LEN {
-            return Err(invalid("the name is longer than 255 characters"));
+            return Err(invalid("repository name exceeds 255 characters"));
         }
         if !repository.split('/').all(is_component) {
             return Err(invalid(
-                "names are lowercase letters and digits, separated by '.', '_', '-' or '/'",
+                "repository name must be lowercase letters and digits, separated by '.', '_', \
+                 '-' or '/'",
             ));
         }
         let tag = match (tag, &digest) {
@@ -71,7 +73,7 @@ impl Reference {
         Ok(Self { registry, repository, tag, digest })
     }
 
-    /// As users know it: without the default registry and namespace, without the digest.
+    /// Returns the familiar form, which omits the default registry, default namespace and digest.
     pub fn familiar(&self) -> String {
         let name = self.familiar_name();
         match &self.tag {
@@ -85,7 +87,7 @@ impl Reference {
         self.registry != DEFAULT_HOST
     }
 
-    /// The familiar name alone, with neither tag nor digest.
+    /// Returns the familiar name without a tag or digest.
     pub fn familiar_name(&self) -> String {
         if self.registry != DEFAULT_HOST {
             return format!("{}/{}", self.registry, self.repository);
@@ -128,7 +130,7 @@ fn is_tag(tag: &str) -> bool {
         && tag.bytes().all(|b| is_word_char(b) || b == b'.' || b == b'-')
 }
 
-/// Whether the text is `host[:port]`, as before the first slash of a name.
+/// Returns whether `host` is a valid `host[:port]` prefix for a reference.
 pub(super) fn is_host(host: &str) -> bool {
     let (name, port) = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => (name, Some(port)),
@@ -147,7 +149,7 @@ pub(super) fn is_host(host: &str) -> bool {
     name_ok && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
-/// Runs of `[a-z0-9]` separated by one `.`, one or two `_`, or any number of `-`.
+/// Returns whether `component` consists of `[a-z0-9]` runs separated by one `.`, one or two `_`, or any number of `-`.
 fn is_component(component: &str) -> bool {
     let alnum = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let has_valid_edges = component.starts_with(alnum) && component.ends_with(alnum);

@@ -1,7 +1,7 @@
-//! A client for one repository of a registry that speaks the OCI distribution protocol.
+//! OCI distribution client for a single repository.
 //!
-//! A registry is not trusted: its answers are limited in length and time. The client sends credentials only to the registry and
-//! to the token service that the registry names.
+//! Registries are untrusted, so responses are subject to size limits and timeouts. Credentials are sent only to the
+//! registry and to the token service that it specifies.
 
 mod access;
 mod auth;
@@ -34,48 +34,48 @@ use super::json::MAX_JSON;
 use super::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 use super::reference::Reference;
 
-/// The host of Docker Hub in names of images, and the host of its registry.
+/// Docker Hub's host in image references, and its actual registry host.
 const DOCKER_HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
-/// How long a registry may send nothing before a request fails.
+/// Maximum time to wait for data from a registry.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many times [`READ_TIMEOUT`] a whole document may take, so that a registry cannot delay a pull by sending slowly.
+/// Timeout for a complete document, as a multiple of [`READ_TIMEOUT`]. Prevents a slow registry from stalling a pull.
 const DOCUMENT_TIMEOUT_FACTOR: u32 = 4;
-/// The accepted formats of manifests, with the preferred ones first.
+/// Accepted manifest media types, in order of preference.
 const MANIFEST_MEDIA_TYPES: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
-/// A client for one repository.
+/// Registry client for a single repository.
 pub(super) struct Registry {
     http: Client,
-    /// The URL of the repository, without a slash at its end.
+    /// Repository URL without a trailing slash.
     url: String,
     reference: Reference,
     auth: Option<RegistryAuth>,
-    /// The access that a token service is asked for.
+    /// Scope requested from the token service.
     scope: String,
-    /// The header that the registry has accepted. The lock is never held across an await.
+    /// Cached `Authorization` header. The lock is never held across an await.
     authorization: Mutex<Option<HeaderValue>>,
     document_timeout: Duration,
     tls_hints: TlsHints,
-    /// Whether this node was told of it, and reaches it by the cluster's networks.
+    /// Whether the registry is configured at runtime and reached over the cluster's networks.
     is_cluster_registry: bool,
 }
 
-/// The content of a blob from some offset on.
+/// Stream of blob content starting at an offset.
 pub(super) struct BlobStream {
-    /// Whether the registry continues at the offset. If not, it sends the whole blob.
+    /// Whether the registry honored the range request. If not, the stream contains the entire blob.
     pub resumed: bool,
     response: Response,
 }
 
 impl BlobStream {
-    /// The next bytes, or why there are none; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
         self.response.chunk().await.map_err(|error| response::reason(&error))
     }
 }
 
 impl Registry {
-    /// A client for pulls from the repository of `reference`. Requests fail if the registry sends nothing for `answer_timeout`.
+    /// Creates a pull client for the repository of `reference`. Requests fail if no data arrives within `response_timeout`.
     pub(super) async fn for_pull(
         access: &RegistryAccess,
         reference: &Reference,
@@ -115,7 +115,7 @@ impl Registry {
         })
     }
 
-    /// Clients for pulls from where an image may be: the mirrors of its registry, which get no credentials, and itself.
+    /// Creates pull clients for the registry's mirrors and for the upstream registry. Mirrors do not receive credentials.
     pub(super) async fn sources(
         access: &RegistryAccess,
         reference: &Reference,
@@ -129,7 +129,8 @@ impl Registry {
         Ok((mirrors, Self::for_pull(access, reference, auth, response_timeout).await?))
     }
 
-    /// Fetches the manifest or index with this digest, or else that of the reference. Returns it with its digest.
+    /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
+    /// content and its digest.
     pub(super) async fn manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let mut failures = 0;
         loop {
@@ -147,7 +148,7 @@ impl Registry {
         let request =
             request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.document_timeout);
         let response = self.send(request).await?;
-        let subject = || format!("the manifest of {}", self.reference);
+        let subject = || format!("manifest for {}", self.reference);
         let bytes = response::read(response, MAX_JSON)
             .await
             .map_err(|error| self.transport_error(&error))?;
@@ -161,7 +162,7 @@ impl Registry {
         Ok((bytes, actual))
     }
 
-    /// Opens a blob at `offset`. URLs in a manifest are ignored, because they may lead anywhere.
+    /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to arbitrary hosts.
     pub(super) async fn blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobStream> {
         let request = self.http.get(format!("{}/blobs/{}", self.url, blob.digest));
         let request = match offset {
@@ -176,8 +177,8 @@ impl Registry {
         &self.reference
     }
 
-    /// Sends a request and fails unless the answer is a success. If the registry requires a login, the client logs in and
-    /// repeats the request. Later requests use the same login.
+    /// Sends a request and fails on a non-success status. On a 401 response, authenticates and retries once; later
+    /// requests reuse the authorization.
     async fn send(&self, request: RequestBuilder) -> Result<Response> {
         let retry = request.try_clone();
         let mut response = self.send_once(request).await?;
@@ -208,7 +209,7 @@ impl Registry {
         request.send().await.map_err(|error| self.transport_error(&error))
     }
 
-    /// The error for an answer that is no success.
+    /// Converts a non-success response into an error.
     async fn status_error(&self, response: Response) -> ImageError {
         let (status, retry_after) =
             (response.status(), retry::parse_retry_after(response.headers()));
@@ -224,7 +225,7 @@ impl Registry {
         };
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                busy(format!("its limit of requests is reached: {}", error.description))
+                busy(format!("rate limit exceeded: {}", error.description))
             }
             StatusCode::BAD_GATEWAY
             | StatusCode::SERVICE_UNAVAILABLE
@@ -245,7 +246,7 @@ impl Registry {
         }
     }
 
-    /// The error for a request without a complete answer.
+    /// Converts a failed or incomplete request into an error.
     fn transport_error(&self, error: &reqwest::Error) -> ImageError {
         let (registry, reference) = (self.reference.registry.clone(), self.reference.to_string());
         if error.is_timeout() {
@@ -256,8 +257,8 @@ impl Registry {
         }
         let reason = response::reason(error);
         if error.is_connect() && self.is_cluster_registry {
-            // The node may have joined just now: its networks come a moment later.
-            let reason = format!("this node does not reach it: {reason}");
+            // Retryable: on a node that has just joined, the cluster networks may not be ready yet.
+            let reason = format!("not reachable from this node: {reason}");
             ImageError::Busy { registry, reference, reason, retry_after: None }
         } else if error.is_connect() {
             ImageError::Unreachable { registry, reference, reason }
@@ -277,7 +278,7 @@ fn registry_error(reference: &Reference, reason: String) -> ImageError {
     ImageError::Registry { registry, reference, reason }
 }
 
-/// Fails unless the registry (`host[:port]`) accepts the credentials.
+/// Verifies credentials against the registry (`host[:port]`).
 pub(super) async fn log_in(
     access: &RegistryAccess,
     registry: &str,

@@ -1,6 +1,6 @@
-//! Streams images from the cluster registry on behalf of nodes that have no credentials for it. Stores nothing.
+//! Streams images from the cluster registry on behalf of nodes that have no credentials for it. Content is not stored locally.
 //!
-//! Only content that the named image refers to is relayed. The receiver verifies it against its digest.
+//! Only content referenced by the named image is relayed. The receiver verifies it against its digest.
 
 use std::io;
 
@@ -35,7 +35,7 @@ impl ImageStore {
         digest: &str,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
         let registry = self.relay_source(name).await?;
-        // `None` is the document that the name refers to. The entries of an index follow it.
+        // `None` represents the top-level document. Index entries are queued after it is fetched.
         let mut pending: Vec<Option<String>> = vec![None];
         while let Some(next) = pending.pop() {
             let (bytes, actual) = registry.manifest(next.as_deref()).await?;

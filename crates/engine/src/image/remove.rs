@@ -1,6 +1,6 @@
-//! Removes names, images, and content that no image uses any more.
+//! Removal of tags, images and unreferenced content.
 //!
-//! The caller says which images containers use, because the store does not know containers.
+//! The store does not track containers, so the caller supplies the set of images in use.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::SystemTime;
@@ -11,19 +11,20 @@ use super::pull::PARTIAL_DIR;
 use super::reference::Reference;
 use super::{ImageStore, Inner, blobs};
 
-/// One step of a removal, as Docker reports it.
+/// Removal action, in the form reported by Docker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removed {
-    /// A familiar `name:tag` or `name@digest`.
+    /// Removed `name:tag` or `name@digest` reference, in familiar form.
     Untagged(String),
-    /// An image's id.
+    /// ID of a deleted image.
     Deleted(String),
 }
 
 impl ImageStore {
-    /// Removes a name, and the image with its last name. `in_use` holds the ids of images that
-    /// containers use: such an image loses its last name only by `force`, and its content never.
-    /// By id or digest, an image with several names goes only by `force`.
+    /// Removes a name, and deletes the image if no tags remain.
+    ///
+    /// `in_use` contains the IDs of images used by containers. Removing the last tag of such an image requires `force`,
+    /// and its content is always retained. Removing an image with multiple tags by ID or digest also requires `force`.
     pub async fn remove(
         &self,
         name: &str,
@@ -45,7 +46,7 @@ impl Inner {
         };
         let tag = matching_tag(&record, name);
         if tag.is_none() && record.tags.len() > 1 && !force {
-            return conflict("it has several names; remove them one by one, or use force");
+            return conflict("image has multiple tags; remove them individually or use force");
         }
         let untagged = match tag {
             Some(tag) if record.tags.len() > 1 => with_digests(&record, tag),
@@ -54,7 +55,9 @@ impl Inner {
         let is_last = record.tags.iter().all(|tag| untagged.contains(tag));
         let is_used = in_use.contains(&record.id);
         if is_last && is_used && !force {
-            return conflict("a container uses it; remove the container first, or use force");
+            return conflict(
+                "image is in use by a container; remove the container first or use force",
+            );
         }
         let mut removed: Vec<Removed> = untagged.iter().cloned().map(Removed::Untagged).collect();
         records.images.retain_mut(|image| {
@@ -79,7 +82,7 @@ impl Inner {
         Ok(removed)
     }
 
-    /// Removes the blobs and layers of an image that no other image needs.
+    /// Deletes an image's blobs and layers that are not referenced by other images.
     pub(super) fn remove_content(&self, record: &Record, remaining: &Records) -> Result<()> {
         let manifest = self.manifest(&record.digest)?;
         let image = self.image(record)?;
@@ -97,7 +100,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Digests of blobs and chain ids that the recorded images need, and builds.
+    /// Returns the blob digests and chain IDs referenced by images, the build cache and leases.
     pub(super) fn referenced_content(
         &self,
         records: &Records,
@@ -112,7 +115,7 @@ impl Inner {
                     chains.extend(image.layers.into_iter().map(|layer| layer.chain_id));
                 }
                 (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!(image = record.digest, %error, "could not read an image");
+                    tracing::warn!(image = record.digest, %error, "failed to read image");
                 }
             }
         }
@@ -125,8 +128,8 @@ impl Inner {
         (blobs, chains)
     }
 
-    /// Removes what a crash or an abandoned transfer left: unpacked layers of no image, and blobs
-    /// of no image and unfinished downloads written before `deadline`. Only while nothing else uses the store.
+    /// Cleans up after crashes and abandoned transfers: removes unreferenced unpacked layers, plus unreferenced blobs
+    /// and partial downloads older than `deadline`. Requires exclusive access to the store.
     pub(super) fn remove_orphans(&self, deadline: SystemTime) -> Result<()> {
         let (blobs, chains) = self.referenced_content(&self.catalog.records());
         for chain in self.layers.chain_ids()?.iter().filter(|chain| !chains.contains(*chain)) {
@@ -142,7 +145,7 @@ impl Inner {
     }
 }
 
-/// A tag, and if it is the last one of its repository, the digests by which the image is known there.
+/// Returns `tag`, plus the image's digest references in the same repository if this is its last tag there.
 fn with_digests(record: &Record, tag: String) -> BTreeSet<String> {
     let in_repository = |name: &&String| repository(name) == repository(&tag);
     let is_last = record.tags.iter().filter(in_repository).count() == 1;
@@ -154,7 +157,7 @@ fn with_digests(record: &Record, tag: String) -> BTreeSet<String> {
     untagged
 }
 
-/// The familiar tag that `name` spells, unless it is an id or a digest.
+/// Returns the image's familiar tag that matches `name`, or `None` if `name` is an ID or digest.
 fn matching_tag(record: &Record, name: &str) -> Option<String> {
     let familiar = Reference::parse(name).ok().filter(|r| r.digest.is_none())?.familiar();
     record.tags.contains(&familiar).then_some(familiar)

@@ -1,8 +1,9 @@
-//! Access control for the images of tasks that operators define.
+//! Access control for images used by operator-defined tasks.
 //!
-//! The store shares blobs and unpacked layers between all images, and digests are not secret. Knowing a digest must therefore not
-//! grant access to cached content. A restricted task uses a cached image only if an admin placed it in a repository that the task
-//! may use, or if the task's stack has already received all of its content. Otherwise a source must send the content again.
+//! The store shares blobs and unpacked layers between all images, and digests are not secret, so possession of a digest
+//! must not grant access to cached content. A restricted task uses a cached image only if an admin stored it in a
+//! repository that the task may use, or if the task's stack has already received all of its content. Otherwise the
+//! content must be fetched again.
 
 use std::collections::HashSet;
 
@@ -55,7 +56,7 @@ impl ImageStore {
                 Err(ImageError::NotFound(_)) => return Ok(false),
                 result => result?,
             };
-            // Only lists that an admin assembled count. An index from a registry can name any manifest.
+            // Only trust lists assembled by an admin. An index from a registry can reference any manifest.
             let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
             let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
             Ok((is_pinned && record.has_digest(&digest))
@@ -134,11 +135,12 @@ impl Inner {
         let (file, _) = self.blobs.open_blob(&layer.digest)?;
         let (decoded, _) = compression::decompress(file).context(context)?;
         let (actual, size) = HashingReader::new(decoded, MAX_BLOB).finish().context(context)?;
-        // A chain id is the digest of a short text. As a base layer, that text would select another image's unpacked layer.
+        // A chain ID is the digest of a short string. Used as a base layer, that string would select another image's
+        // unpacked layer.
         if (1..TAR_BLOCK).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
         }
-        verify(&format!("the uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
+        verify(&format!("uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
     }
 }
 

@@ -1,7 +1,8 @@
-//! Writes images into an archive that this store, Docker and OCI tools can load.
+//! Exports images to an archive that this store, Docker and OCI tools can load.
 //!
-//! The archive is an OCI layout with Docker's `manifest.json` in addition. The same images always give the same bytes. A name
-//! that stands for several platforms has all images there that are here; `manifest.json` has the one for this machine.
+//! The archive is an OCI image layout with an additional Docker `manifest.json`, and its bytes are deterministic. For a
+//! multi-platform name, the archive includes every locally available image, and `manifest.json` references the image for
+//! the host platform.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -14,19 +15,18 @@ use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Plat
 use super::reference::Reference;
 use super::{ImageStore, Inner, digest};
 
-/// What an archive gets, by the digest of its manifest and that of its index, if it has one. With its names there.
+/// Tags of the images to export, keyed by manifest digest and optional index digest.
 type Selection = BTreeMap<(String, Option<String>), BTreeSet<String>>;
 
 impl ImageStore {
-    /// Writes the images with these names into one archive. An image that is named by its id has no name there. Returns the
-    /// writer.
+    /// Writes the named images to a single archive and returns the writer. Images specified by ID are exported without a tag.
     pub async fn save<W: Write + Send + 'static>(&self, names: &[String], writer: W) -> Result<W> {
         let names = names.to_owned();
         self.with_inner(move |inner| inner.save(&names, writer)).await
     }
 
-    /// Writes images that are on no list, one for each platform, into an archive in which they have these names together. Returns
-    /// the digest of their manifest or index.
+    /// Writes uncataloged images, one per platform, to an archive under the shared `names`. Returns the digest of the
+    /// manifest or index.
     pub async fn export(
         &self,
         images: Vec<ImageParts>,
@@ -38,7 +38,7 @@ impl ImageStore {
         let names = names?;
         let (digest, documents) =
             self.with_inner(move |inner| inner.export(images, names, writer)).await?;
-        // Only the archive needs them, unless an image has the same ones.
+        // Delete the temporary documents unless an existing image shares them.
         self.with_catalog_lock(move |inner| inner.remove_unreferenced(&documents)).await?;
         Ok(digest)
     }
@@ -58,7 +58,7 @@ impl Inner {
         self.write_archive(selection, writer)
     }
 
-    /// Gives the digest of what was written, and those of documents that were made for that.
+    /// Returns the top-level digest and the digests of the documents created for the export.
     fn export(
         &self,
         images: Vec<ImageParts>,
@@ -72,7 +72,7 @@ impl Inner {
             documents.insert(digest.clone());
             entries.push(self.index_entry(&digest)?);
         }
-        let no_images = || ImageError::Invalid("there is no image to write".to_owned());
+        let no_images = || ImageError::Invalid("no images to export".to_owned());
         let first = entries.first().ok_or_else(no_images)?;
         let default_image = entries.iter().find(|entry| {
             entry
@@ -99,7 +99,7 @@ impl Inner {
             for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
                 archive.blob(self, digest)?;
             }
-            // Others of the list may be in its registry only.
+            // Other platforms in the index may exist only in the registry.
             let index_blobs = list.iter().flat_map(|list| self.index_blobs(list));
             for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
                 archive.blob(self, &digest)?;
@@ -124,7 +124,7 @@ impl Inner {
         archive.builder.into_inner().context(|| "write the image archive".to_owned())
     }
 
-    /// What the archive's index says of a manifest or an index.
+    /// Builds the `index.json` descriptor for a manifest or index.
     fn top_level_descriptor(&self, digest: &str) -> Result<Descriptor> {
         let bytes = self.blobs.read_json(digest)?;
         let (media_type, default_type) = match Document::parse(&bytes)? {
@@ -135,7 +135,7 @@ impl Inner {
         Ok(Descriptor::new(media_type, digest.to_owned(), bytes.len() as u64))
     }
 }
-/// Entries of the index: one per name, or a single one for an image without names.
+/// Returns one index entry per tag, or a single entry for an untagged image.
 fn named_entries(entry: &Descriptor, tags: &BTreeSet<String>) -> Result<Vec<Descriptor>> {
     if tags.is_empty() {
         return Ok(vec![entry.clone()]);
@@ -169,7 +169,7 @@ impl<W: Write> Archive<W> {
 
     fn document(&mut self, name: &str, value: &impl serde::Serialize) -> Result<()> {
         let bytes = serde_json::to_vec(value)
-            .map_err(|e| ImageError::Invalid(format!("{name} cannot be written: {e}")))?;
+            .map_err(|e| ImageError::Invalid(format!("failed to serialize {name}: {e}")))?;
         self.file(name, bytes.len() as u64, bytes.as_slice())
     }
 

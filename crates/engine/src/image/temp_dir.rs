@@ -1,4 +1,4 @@
-//! Folders for what builds work on, on the disk of the images.
+//! Temporary build directories on the image store's filesystem.
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use super::error::{IoContext, Result};
 use super::{ImageStore, compression, entries, unpack};
 use crate::removal;
 
-/// A folder that is removed with all its content when it is dropped.
+/// Directory that is deleted recursively on drop.
 #[derive(Debug)]
 pub struct TempDir(PathBuf);
 
@@ -23,18 +23,18 @@ impl Drop for TempDir {
         let path = std::mem::take(&mut self.0);
         let remove = move || {
             if let Err(error) = removal::remove(&path) {
-                tracing::warn!(%error, "could not remove {}", path.display());
+                tracing::warn!(%error, "failed to remove {}", path.display());
             }
         };
-        // Many files take a while. Without a thread, the next start of the daemon removes them.
-        let _ = std::thread::Builder::new().name("remove-folder".to_owned()).spawn(remove);
+        // Deleting many files is slow. If the thread cannot be spawned, the daemon cleans up on its next start.
+        let _ = std::thread::Builder::new().name("remove-dir".to_owned()).spawn(remove);
     }
 }
 
 impl ImageStore {
-    /// Makes an empty folder that all may read.
+    /// Creates an empty, world-readable temporary directory.
     pub fn create_temp_dir(&self) -> Result<TempDir> {
-        let context = || "make a folder for a build".to_owned();
+        let context = || "create a build directory".to_owned();
         let path = tempfile::TempDir::new_in(self.inner.root.join("tmp")).context(context)?.keep();
         let dir = TempDir(path);
         std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
@@ -42,8 +42,8 @@ impl ImageStore {
         Ok(dir)
     }
 
-    /// Unpacks an archive into an empty folder. It may be plain, or compressed in any usual way. No entry gets out of the folder.
-    /// Its files keep their owners, or else belong to root.
+    /// Extracts an archive, optionally compressed in any common format, into an empty directory. Entries cannot escape
+    /// the directory. Files are owned by root unless `preserve_owners` is set.
     pub async fn unpack(
         &self,
         archive: impl Read + Send + 'static,
@@ -60,7 +60,7 @@ impl ImageStore {
     }
 }
 
-/// Whether a file is a tar archive, compressed or not. Blocks.
+/// Returns whether `file` is a tar archive, optionally compressed. Performs blocking I/O.
 pub fn is_archive(file: impl Read) -> bool {
     let Ok(decoded) = compression::decompress_any(file) else { return false };
     let mut head = Vec::new();
@@ -70,7 +70,7 @@ pub fn is_archive(file: impl Read) -> bool {
         return false;
     }
     let header = tar::Header::from_byte_slice(&head);
-    // The sum counts its own field as blanks.
+    // The checksum is computed with the checksum field set to spaces.
     let sum = |bytes: &[u8]| bytes.iter().map(|byte| u32::from(*byte)).sum::<u32>();
     let actual = sum(&head[..148]) + 8 * u32::from(b' ') + sum(&head[156..]);
     header.cksum().is_ok_and(|expected| expected == actual)

@@ -1,4 +1,4 @@
-//! The store as its callers see it. Unpacking and pulling have tests of their own.
+//! Tests for the image store's public API. Unpacking and pulling are tested separately.
 
 pub(super) mod fixture;
 
@@ -82,7 +82,7 @@ async fn rejects_invalid_archives() {
 async fn rejects_too_many_names_before_reading_config() {
     let (_dir, store) = store().await;
     let names: Vec<String> = (0..2000).map(|number| format!("z{number}:1")).collect();
-    // The configuration is not there, which is found out later.
+    // The config is missing, but the name limit is checked first.
     let manifest = serde_json::json!([{ "Config": "config.json", "RepoTags": names }]);
     let archive = RawTar::default().file("manifest.json", manifest.to_string().as_bytes());
     let error = store.load(Cursor::new(archive.finish())).await.unwrap_err().to_string();
@@ -203,7 +203,7 @@ async fn transfers_image_between_stores_by_digest() {
         copy(blob).await;
     }
     let image = target.commit(&name, &digest, None).await.unwrap();
-    assert!(image.repo_tags.is_empty(), "a reference with a digest creates no tag");
+    assert!(image.repo_tags.is_empty(), "a reference with a digest should not create a tag");
     assert_eq!(image, target.get(&name).await.unwrap());
     target.unpacked(&image).await.unwrap();
 }
@@ -232,14 +232,17 @@ async fn remove_keeps_shared_and_in_use_content() {
     }
 
     let error = store.remove(&one.id, false, HashSet::new()).await.unwrap_err();
-    assert!(error.to_string().contains("several names"), "{error}");
+    assert!(error.to_string().contains("multiple tags"), "{error}");
     let removed = store.remove("alias:1", false, HashSet::new()).await.unwrap();
     assert_eq!(removed, [Removed::Untagged("alias:1".into())]);
     let used: HashSet<String> = [one.id.clone()].into();
     let error = store.remove("one:1", false, used.clone()).await.unwrap_err();
-    assert!(error.to_string().contains("a container uses it"), "{error}");
+    assert!(error.to_string().contains("in use by a container"), "{error}");
     store.remove("one:1", true, used).await.unwrap();
-    assert!(store.get(&one.id).await.is_ok(), "its content stays while it is used");
+    assert!(
+        store.get(&one.id).await.is_ok(),
+        "content should be retained while the image is in use"
+    );
     let removed = store.remove(&one.id, false, HashSet::new()).await.unwrap();
     assert_eq!(removed, [Removed::Deleted(one.id.clone())]);
 

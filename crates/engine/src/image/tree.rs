@@ -1,5 +1,5 @@
-//! The files of an image as its containers see them, read from the folders of its layers. Nothing is mounted, and no link leads
-//! out of the image.
+//! Merged view of an image's filesystem, read directly from the layer directories without mounting. Symlinks are
+//! resolved within the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -10,44 +10,44 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::lgetxattr;
 
-/// Most links on the way to a file: the kernel's limit.
+/// Maximum number of symlinks followed per lookup. Matches the kernel limit.
 const MAX_LINKS: u32 = 40;
-/// Hides what the layers below have in a folder.
+/// Extended attribute that hides a directory's contents in lower layers.
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
-/// All files of some layers. Clones are cheap.
+/// Merged filesystem of a layer stack. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Tree {
-    /// Highest first.
+    /// Layer directories, top layer first.
     layers: Vec<PathBuf>,
 }
 
-/// A file, folder or link.
+/// File, directory or symlink in a [`Tree`].
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Where it is in the image. No part of it is a link.
+    /// Path within the image, with all parent symlinks resolved.
     pub path: PathBuf,
     pub meta: Metadata,
-    /// Where it is on the host. A folder may be in several layers.
+    /// Backing paths on the host. A directory can exist in multiple layers.
     host_paths: Vec<PathBuf>,
 }
 
-/// How far a path leads.
+/// Result of resolving a path.
 #[derive(Clone, Debug)]
 pub struct Walk {
-    /// The root and all folders after it that exist, and what is at the path's end.
+    /// Existing components, starting with the root.
     pub resolved: Vec<Node>,
-    /// Names that do not exist.
+    /// Trailing components that do not exist.
     pub missing: Vec<OsString>,
 }
 
 impl Walk {
-    /// What the path leads to.
+    /// Returns the final node if the entire path exists.
     pub fn target(&self) -> Option<&Node> {
         self.resolved.last().filter(|_| self.missing.is_empty())
     }
 
-    /// Where that is, or would be, without links.
+    /// Returns the resolved path, including any missing components.
     pub fn path(&self) -> PathBuf {
         let resolved = self.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
         self.missing.iter().fold(resolved, |path, name| path.join(name))
@@ -59,12 +59,12 @@ impl Node {
         self.meta.is_dir()
     }
 
-    /// Where it is on the host. For a folder that several layers have, this is a part of it.
+    /// Returns the backing path on the host. For a directory in multiple layers, this is the topmost one.
     pub fn host_path(&self) -> &Path {
         self.host_paths.first().map_or(Path::new(""), PathBuf::as_path)
     }
 
-    /// Whether all of it is at [`Node::place`]. Blocks, and may take a while.
+    /// Returns whether the node is backed only by [`Node::host_path`].
     pub fn is_single_layer(&self) -> bool {
         self.host_paths.len() == 1
     }
@@ -76,19 +76,19 @@ impl Node {
 }
 
 impl Tree {
-    /// The files of these folders. The first one is the highest.
+    /// Creates a tree from layer directories, top layer first.
     pub fn new(layers: Vec<PathBuf>) -> Self {
         Self { layers }
     }
 
-    /// `None` if there is no layer.
+    /// Returns the root directory, or `None` if there are no layers.
     pub fn root(&self) -> io::Result<Option<Node>> {
         let Some(top) = self.layers.first() else { return Ok(None) };
         let (path, meta) = (PathBuf::from("/"), fs::symlink_metadata(top)?);
         Ok(Some(Node { path, meta, host_paths: self.layers.clone() }))
     }
 
-    /// Something in a folder.
+    /// Looks up `name` in a directory.
     pub fn child(dir: &Node, name: &OsStr) -> io::Result<Option<Node>> {
         let mut merged: Option<Node> = None;
         for host_path in &dir.host_paths {
@@ -109,7 +109,7 @@ impl Tree {
                     }
                     merged = Some(node);
                 }
-                // A file below a folder is hidden by it.
+                // A directory hides non-directory entries in lower layers.
                 Some(_) if is_whiteout || !meta.is_dir() => break,
                 Some(node) => {
                     let is_last = is_opaque(&host_path);
@@ -123,7 +123,7 @@ impl Tree {
         Ok(merged)
     }
 
-    /// All that is in a folder, by name.
+    /// Returns a directory's entries, keyed by name.
     pub fn children(dir: &Node) -> io::Result<BTreeMap<OsString, Node>> {
         let mut names = BTreeSet::new();
         for host_path in &dir.host_paths {
@@ -140,7 +140,8 @@ impl Tree {
         Ok(children)
     }
 
-    /// Follows a path from the root, with all links on the way. A link at its end is followed if `follows_last`.
+    /// Resolves a path from the root, following symlinks. A symlink in the final component is followed only if
+    /// `follow_last` is set.
     pub fn walk(&self, path: &Path, follow_last: bool) -> io::Result<Walk> {
         let mut pending: Vec<OsString> = reversed_components(path);
         let mut walk = Walk { resolved: self.root()?.into_iter().collect(), missing: Vec::new() };
@@ -172,7 +173,7 @@ impl Tree {
             }
             links += 1;
             if links > MAX_LINKS {
-                let message = format!("too many links on the way to {}", path.display());
+                let message = format!("too many levels of symbolic links in {}", path.display());
                 return Err(io::Error::other(message));
             }
             let target = fs::read_link(child.host_path())?;
@@ -185,7 +186,7 @@ impl Tree {
     }
 }
 
-/// The names of a path, the last one first.
+/// Returns the path's components in reverse order.
 fn reversed_components(path: &Path) -> Vec<OsString> {
     let name = |part: Component<'_>| match part {
         Component::Normal(name) => Some(name.to_owned()),
@@ -209,7 +210,7 @@ mod tests {
 
     use super::*;
 
-    /// Two layers, of which the higher one has `app` and a link.
+    /// Creates two layers. The upper layer contains `app` and symlinks.
     fn tree(dir: &Path) -> Tree {
         let (low, high) = (dir.join("low"), dir.join("high"));
         for dir in [low.join("usr/lib"), low.join("app/old"), high.join("app")] {

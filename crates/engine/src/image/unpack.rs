@@ -1,8 +1,8 @@
-//! Unpacks one layer's tar archive into a folder that overlayfs can mount as a lower directory.
+//! Extracts a layer archive into a directory suitable for use as an overlayfs lower directory.
 //!
-//! Names, links, sizes and extended attributes in an archive may all be hostile. Every access goes through
-//! [`root::LayerRoot`], which cannot leave the folder. Whiteouts of the archive become those of overlayfs. The caller
-//! ([`super::layers`]) decompresses the archive, verifies its digest, and removes the folder after an error.
+//! Names, links, sizes and extended attributes are untrusted. All filesystem access uses [`root::LayerRoot`], which
+//! cannot escape the directory. OCI whiteouts are converted to overlayfs whiteouts. The caller ([`super::layers`])
+//! decompresses the archive, verifies its digest and removes the directory on failure.
 
 mod path;
 mod root;
@@ -23,11 +23,12 @@ use super::disk_pressure::SpaceCheck;
 use super::entries;
 use super::error::{ImageError, IoContext, Result};
 
-/// Most entries of one layer. The largest real layers have a few hundred thousand.
+/// Maximum number of entries per layer. The largest real layers have a few hundred thousand.
 pub(super) const MAX_ENTRIES: u64 = 2_000_000;
-/// Most bytes of all folder names of a layer, which stay in memory until it is unpacked. Real layers have a few million.
+/// Maximum total length in bytes of a layer's directory paths, which are held in memory during extraction. Real layers
+/// use a few megabytes.
 const MAX_DIR_PATH_BYTES: usize = 64 << 20;
-/// The largest size that a ustar header can hold. Larger sizes are in the PAX header only.
+/// Maximum size representable in a ustar header. Larger sizes appear only in the PAX header.
 const USTAR_MAX_SIZE: u64 = 0o77_777_777_777;
 
 const WHITEOUT: &[u8] = b".wh.";
@@ -36,16 +37,15 @@ const AUFS_META: &[u8] = b".wh..wh.";
 const XATTR_KEY: &[u8] = b"SCHILY.xattr.";
 const SPARSE_KEY: &[u8] = b"GNU.sparse.";
 
-/// Unpacks an uncompressed tar stream into the empty folder `dest`. Returns the number of bytes of its files, which must not be
-/// more than `quota`. Reads up to the end-of-archive mark.
+/// Extracts an uncompressed tar stream into the empty directory `dest`, up to the end-of-archive marker. Returns the
+/// total file size in bytes, and fails if it exceeds `quota`.
 pub(super) fn unpack(reader: impl Read, dest: &Path, quota: u64) -> Result<u64> {
     let size = unpack_as(reader, dest, quota, ArchiveKind::Layer)?;
     LayerRoot::open(dest)?.sync()?;
     Ok(size)
 }
 
-/// Does the same with an archive of ordinary files, in which no name has a meaning. They are not synced, and belong to root
-/// unless they keep their owners.
+/// Like [`unpack`], but without whiteout handling or syncing. Files are owned by root unless `preserve_owners` is set.
 pub(super) fn unpack_plain(
     reader: impl Read,
     dest: &Path,
@@ -55,10 +55,10 @@ pub(super) fn unpack_plain(
     unpack_as(reader, dest, quota, ArchiveKind::Files { preserve_owners })
 }
 
-/// What an archive is.
+/// Interpretation of an archive's entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ArchiveKind {
-    /// In which some names mean that something is hidden.
+    /// Image layer, in which special names denote whiteouts.
     Layer,
     Files {
         preserve_owners: bool,
@@ -72,19 +72,19 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
     let (mut count, mut size) = (0, 0_u64);
     entries::for_each(reader, "layer archive", |entry| {
         count += 1;
-        // An entry may also make the folders above it.
+        // Implicitly created parent directories are included in the limit.
         if count + root.implicit_dirs() > MAX_ENTRIES {
-            let subject = "the number of entries of a layer".to_owned();
+            let subject = "number of layer entries".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
         }
         if entry.header().entry_type() == EntryType::XGlobalHeader {
             return Ok(());
         }
         let path = EntryPath::parse(&entry.path_bytes())?;
-        // The holes of sparse files count too, because they are written as zeros.
+        // Include the holes in sparse files, because they are written as zeros.
         size = size.saturating_add(entry.size());
         if size > quota {
-            let subject = "the length of the unpacked image".to_owned();
+            let subject = "unpacked image size".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED });
         }
         space_check.before_write(entry.size())?;
@@ -98,14 +98,14 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         }
         Ok(())
     })?;
-    // Each new file changes its folder's time, so the times of folders are set last.
+    // Set directory times last, because creating a file updates its parent's mtime.
     for (path, mtime) in dirs.times.iter().rev() {
         root.set_dir_time(path, *mtime)?;
     }
     Ok(size)
 }
 
-/// The modification times of a layer's folders, which are set after all files are written.
+/// Directory modification times to apply after all files are written.
 #[derive(Default)]
 struct DirTimes {
     times: Vec<(EntryPath, TimeSpec)>,
@@ -116,7 +116,7 @@ impl DirTimes {
     fn record(&mut self, path: EntryPath, mtime: TimeSpec) -> Result<()> {
         self.bytes += path.full_path().as_os_str().len();
         if self.bytes > MAX_DIR_PATH_BYTES {
-            let subject = "the length of all names of a layer's folders".to_owned();
+            let subject = "total length of the layer's directory paths".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_DIR_PATH_BYTES as u64 });
         }
         self.times.push((path, mtime));
@@ -124,7 +124,7 @@ impl DirTimes {
     }
 }
 
-/// Does what the name of an entry means: something below is hidden. False if the name is an ordinary one.
+/// Applies a whiteout or opaque marker. Returns `false` for ordinary entries.
 fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
     let name = path.name().map(OsStr::as_bytes).unwrap_or_default();
     if name == OPAQUE {
@@ -137,7 +137,7 @@ fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
     Ok(name.starts_with(WHITEOUT))
 }
 
-/// Creates one entry. Returns whether it is a folder, whose time must be set later.
+/// Creates an entry. Returns `true` for directories, which need their mtime set later.
 fn create_entry<R: Read>(
     root: &mut LayerRoot,
     entry: &mut Entry<'_, R>,
@@ -163,7 +163,7 @@ fn create_entry<R: Read>(
         EntryType::Block => Node::Block(device(entry, path)?),
         other => {
             return Err(ImageError::Unsupported(format!(
-                "layer entry \"{path}\" is of the unknown type {:?}",
+                "layer entry \"{path}\" has unknown type {:?}",
                 char::from(other.as_byte())
             )));
         }
@@ -175,7 +175,7 @@ fn create_entry<R: Read>(
 fn link_target<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<Vec<u8>> {
     match entry.link_name_bytes() {
         Some(target) if !target.is_empty() && !target.contains(&0) => Ok(target.into_owned()),
-        _ => Err(path.reject("it is a link without a target")),
+        _ => Err(path.reject("link target is missing or invalid")),
     }
 }
 
@@ -185,18 +185,18 @@ fn device<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)>
     let numbers = number(header.device_major()).zip(number(header.device_minor()));
     match numbers {
         // Overlayfs uses this device number for whiteouts.
-        Some((0, 0)) => Err(path.reject("the device 0:0 is reserved for whiteouts")),
+        Some((0, 0)) => Err(path.reject("device 0:0 is reserved for whiteouts")),
         Some(numbers) => Ok(numbers),
-        None => Err(path.reject("its device number is malformed")),
+        None => Err(path.reject("invalid device number")),
     }
 }
 
-/// Reads owner, mode, time and attributes. The PAX header takes precedence over the ustar header.
+/// Reads the owner, mode, mtime and extended attributes. PAX values override the ustar header.
 fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta> {
     let malformed = |e: std::io::Error| ImageError::Invalid(format!("layer entry \"{path}\": {e}"));
     let header = entry.header();
     let id =
-        |id: u64| u32::try_from(id).map_err(|_| path.reject("its owner is not a 32-bit number"));
+        |id: u64| u32::try_from(id).map_err(|_| path.reject("owner ID does not fit in 32 bits"));
     let mut meta = Meta {
         mode: header.mode().map_err(malformed)? & 0o7777,
         uid: id(header.uid().map_err(malformed)?)?,
@@ -220,7 +220,7 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
                 "layer entry \"{path}\" is a sparse file in PAX format"
             )));
         } else if key == b"mtime" {
-            meta.mtime = pax_time(value).ok_or_else(|| path.reject("its time is malformed"))?;
+            meta.mtime = pax_time(value).ok_or_else(|| path.reject("invalid modification time"))?;
         } else if key == b"size" {
             check_size(value, header_size, path)?;
         }
@@ -228,20 +228,20 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
     Ok(meta)
 }
 
-/// Refuses contradictory sizes, because two programs would then find different entries in the archive.
+/// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract different entries.
 fn check_size(pax: &[u8], header: u64, path: &EntryPath) -> Result<()> {
     let size = std::str::from_utf8(pax).ok().and_then(|text| text.parse::<u64>().ok());
     match size {
         Some(size) if size == header || size > USTAR_MAX_SIZE => Ok(()),
         Some(size) => {
-            Err(path.reject(&format!("its headers disagree about its size: {size} and {header}")))
+            Err(path.reject(&format!("PAX size {size} does not match header size {header}")))
         }
-        None => Err(path.reject("its size is malformed")),
+        None => Err(path.reject("invalid size")),
     }
 }
 
-/// Whether a layer may set this extended attribute. Others of `trusted.*` and `security.*` control overlayfs and security
-/// labels of the host.
+/// Returns whether a layer may set this extended attribute. Other `trusted.*` and `security.*` attributes control
+/// overlayfs and the host's security labels.
 fn is_allowed_xattr(name: &[u8]) -> bool {
     let user = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
     (user || name == b"security.capability") && !name.contains(&0)
@@ -260,7 +260,7 @@ fn pax_time(value: &[u8]) -> Option<TimeSpec> {
     }
 }
 
-/// Adds the entry to a system call's error.
+/// Adds the operation and entry path to a system call error.
 fn with_entry<T>(path: &EntryPath, action: &str, result: nix::Result<T>) -> Result<T> {
     result.context(|| format!("{action} layer entry \"{path}\""))
 }

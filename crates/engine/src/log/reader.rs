@@ -1,6 +1,6 @@
-//! Reads a log from its beginning or from a number of lines before its end, and follows it while the container runs.
+//! Log reader with tail and follow support.
 //!
-//! The lines go through a bounded channel, so a slow reader delays only itself.
+//! Lines are delivered through a bounded channel, so a slow consumer does not affect other readers.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -17,32 +17,32 @@ use super::{
     HEADER_SIZE, LogLine, LogOptions, MAX_DATA, TRAILER_SIZE, decode_header, segment_path, segments,
 };
 
-/// Lines that are read ahead of a slow reader. A line has at most 16 KiB, so these are at most 4 MiB.
+/// Maximum number of lines buffered per reader. At 16 KiB per line, this uses at most 4 MiB.
 const READ_AHEAD_LINES: usize = 256;
-/// A follower checks for new lines after this time, even if the kernel has reported no change.
+/// Interval for polling the log in follow mode when no inotify event arrives.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of streams in a log, including the engine's own.
+/// Number of streams in a log, including the engine stream.
 const STREAM_COUNT: usize = 3;
-/// After this number of records of other lines, the search for earlier parts of a long line ends. Parts of a line are close
-/// together.
+/// Maximum number of unrelated records to skip when searching backward for the start of a split line. Fragments of a
+/// line are written close together.
 const MAX_SKIPPED_RECORDS: u32 = 64;
 
 type Line = io::Result<LogLine>;
 
-/// Starts to read on the current tokio runtime. `ended` becomes true once the container has ended and its log is complete.
-/// Dropping the result ends the reading.
+/// Spawns a reader on the current Tokio runtime. `exited` must become true after the container has exited and its log is
+/// complete. Dropping the returned stream stops the reader.
 pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) -> Lines {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     tokio::spawn(async move {
         if let Err(error) = pump(dir, options, exited, &sender).await {
-            // Without a receiver, the error matters to nobody.
+            // Ignore the error if the receiver has been dropped.
             let _ = sender.send(Err(error)).await;
         }
     });
     tokio_stream::wrappers::ReceiverStream::new(receiver)
 }
 
-/// The lines of one reader.
+/// Stream of log lines.
 pub type Lines = tokio_stream::wrappers::ReceiverStream<Line>;
 
 async fn pump(
@@ -52,16 +52,16 @@ async fn pump(
     sender: &mpsc::Sender<Line>,
 ) -> io::Result<()> {
     let watcher = options.follow.then(|| Watcher::new(&dir)).transpose().unwrap_or_else(|error| {
-        // The node may have no inotify watches left. New lines are then found at the next check.
+        // The inotify watch limit may be exhausted; fall back to polling.
         tracing::debug!(
             error = %swarm_disk::ErrorDisplay(&error),
-            "could not watch a log, checking it at intervals"
+            "failed to watch log; falling back to polling"
         );
         None
     });
     let mut cursor = start(&dir, &options).await?;
     loop {
-        // This must be read before the log, so that the last lines are not missed.
+        // Check for exit before reading the log so that the final lines are not missed.
         let done = *exited.borrow() || !options.follow;
         loop {
             let (next, lines, more) = tokio::task::spawn_blocking(move || {
@@ -92,7 +92,7 @@ async fn pump(
         };
         tokio::select! {
             changed = notified => changed?,
-            // An error means that the container was removed.
+            // A closed channel indicates that the container was removed.
             result = exited.wait_for(|exited| *exited) => if result.is_err() { return Ok(()) },
             () = sender.closed() => return Ok(()),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -111,7 +111,7 @@ async fn start(dir: &Path, options: &LogOptions) -> io::Result<Cursor> {
     .map_err(io::Error::other)?
 }
 
-/// A position in the log.
+/// Read position in the log.
 pub(super) struct Cursor {
     dir: PathBuf,
     number: u64,
@@ -124,7 +124,7 @@ impl Cursor {
         Self { dir, number, offset: 0 }
     }
 
-    /// The position of the last `lines` lines that match the options.
+    /// Creates a cursor positioned before the last `lines` lines that match `options`.
     pub(super) fn before_end(dir: PathBuf, lines: u64, options: &LogOptions) -> io::Result<Self> {
         let numbers = segments(&dir);
         let mut position = (numbers.last().copied().unwrap_or(1), 0);
@@ -155,7 +155,7 @@ impl Cursor {
         Ok(Self { dir, number: position.0, offset: position.1 })
     }
 
-    /// Reads the next lines, at most as many as the channel holds. The flag tells whether more may be available now.
+    /// Reads up to [`READ_AHEAD_LINES`] lines. The returned flag indicates whether more data may be available immediately.
     pub(super) fn read_batch(&mut self, options: &LogOptions) -> io::Result<(Vec<LogLine>, bool)> {
         let mut lines = Vec::new();
         let mut file = match File::open(segment_path(&self.dir, self.number)) {
@@ -165,7 +165,7 @@ impl Cursor {
             }
             Err(error) => return Err(error),
         };
-        // Asked before reading: a segment with a successor is never written again.
+        // Check before reading: once a newer segment exists, this segment is immutable.
         let finished = segments(&self.dir).last().is_some_and(|last| *last > self.number);
         file.seek(SeekFrom::Start(self.offset))?;
         let mut reader = BufReader::with_capacity(64 << 10, file);
@@ -193,14 +193,14 @@ impl Cursor {
     }
 }
 
-/// The next whole record and its length in the file; None at the end or at an unfinished one.
+/// Reads the next record and its encoded size. Returns `None` at EOF or if the record is incomplete.
 fn next_record(reader: &mut impl Read) -> io::Result<Option<(LogLine, u64)>> {
     let mut header = [0; HEADER_SIZE];
     if !fill(reader, &mut header)? {
         return Ok(None);
     }
     let Some((time, stream, partial, length)) = decode_header(&header) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "log record is damaged"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "corrupt log record"));
     };
     let mut data = vec![0; length + TRAILER_SIZE];
     if !fill(reader, &mut data)? {
@@ -219,14 +219,14 @@ fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     }
 }
 
-/// Finds the last lines of a log, beginning at its end.
+/// State for scanning backward to find the last lines of a log.
 #[derive(Default)]
 struct Tail {
-    /// The number of lines that are still to be found.
+    /// Number of lines still to find.
     remaining: u64,
-    /// For each stream, whether its earliest line so far may have begun in an earlier record.
+    /// Per stream, whether the earliest line found so far may start in an earlier record.
     is_open: [bool; STREAM_COUNT],
-    /// The number of records in a row that belong to none of the lines.
+    /// Number of consecutive records that are not part of the tail.
     skipped: u32,
 }
 
@@ -235,7 +235,7 @@ impl Tail {
         self.remaining == 0 && (self.skipped > MAX_SKIPPED_RECORDS || !self.is_open.contains(&true))
     }
 
-    /// Takes the next earlier record, and returns whether it belongs to one of the lines.
+    /// Processes the preceding record and returns whether it is part of the tail.
     fn include(&mut self, record: &LogLine, is_match: bool) -> bool {
         let is_open = &mut self.is_open[record.stream as usize];
         let included = match (is_match, record.partial) {
@@ -252,7 +252,7 @@ impl Tail {
     }
 }
 
-/// Reads the record that ends at `end` without its data. Returns it with its position.
+/// Reads the header of the record that precedes offset `end`. Returns the record's offset and a line with an empty payload.
 fn record_before(file: &mut File, end: u64) -> io::Result<Option<(u64, LogLine)>> {
     let min_size = (HEADER_SIZE + TRAILER_SIZE) as u64;
     if end < min_size {
@@ -273,7 +273,7 @@ fn record_before(file: &mut File, end: u64) -> io::Result<Option<(u64, LogLine)>
     Ok(Some((start, LogLine { time, stream, data: Bytes::new(), partial })))
 }
 
-/// Reports changes of a folder's files with inotify.
+/// Watches a directory for file changes using inotify.
 struct Watcher {
     fd: AsyncFd<OwnedFd>,
 }
@@ -281,19 +281,19 @@ struct Watcher {
 impl Watcher {
     fn new(dir: &Path) -> io::Result<Self> {
         let path = std::ffi::CString::new(dir.as_os_str().as_bytes())?;
-        // SAFETY: plain flags; the result is checked before it is owned.
+        // SAFETY: the call takes no pointers, and the result is checked before use.
         let raw = unsafe { libc::inotify_init1(libc::IN_NONBLOCK | libc::IN_CLOEXEC) };
         if raw < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: raw is a fresh descriptor nobody else owns.
+        // SAFETY: `raw` is a newly created descriptor with no other owner.
         let fd = unsafe { OwnedFd::from_raw_fd(raw) };
         let mask = libc::IN_MODIFY | libc::IN_CREATE;
-        // SAFETY: the descriptor is open and the path is a terminated string that outlives it.
+        // SAFETY: the descriptor is open, and `path` is NUL-terminated and outlives the call.
         if unsafe { libc::inotify_add_watch(fd.as_raw_fd(), path.as_ptr(), mask) } < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the owned descriptor stays the same one and open for as long as it is registered.
+        // SAFETY: the owned descriptor remains open and unchanged while it is registered.
         Ok(Self { fd: unsafe { AsyncFd::register(fd)? } })
     }
 

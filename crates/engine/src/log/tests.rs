@@ -1,4 +1,4 @@
-//! Tests of writer and reader together, on real files.
+//! Writer and reader tests using real files.
 
 use std::path::Path;
 
@@ -113,7 +113,7 @@ fn reports_output_dropped_on_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("/dev/full", segment_path(dir.path(), 1)).unwrap();
     let mut writer = Writer::new(dir.path().to_owned(), 1 << 20, 3);
-    // The newest segment counts as full, so a new one is begun; lead that one astray too.
+    // The writer starts a new segment after the newest one, so redirect that segment to /dev/full too.
     std::os::unix::fs::symlink("/dev/full", segment_path(dir.path(), 2)).unwrap();
     let mut records = Vec::new();
     encode(&mut records, 1, LogStream::Stdout, false, b"lost");

@@ -1,5 +1,5 @@
-//! Writes a log. The writer runs in the shim and returns no errors. Output that cannot be written is dropped and counted, and the
-//! log later reports the count.
+//! Log writer used by the shim. Write errors are not propagated: the output is dropped, and the number of dropped bytes
+//! is reported in the log later.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -10,7 +10,7 @@ use swarm_disk::Level;
 
 use super::{LogStream, MAX_DATA, encode, segment_path, segments};
 
-/// Appends records and keeps the segments within their limits.
+/// Appends records and rotates segments according to the size and count limits.
 pub struct Writer {
     dir: PathBuf,
     max_size: u64,
@@ -20,17 +20,17 @@ pub struct Writer {
     file: Option<File>,
     dropped: u64,
     reported: u64,
-    /// Whether the disk was short of room at the last check.
+    /// Whether the last check detected disk pressure.
     disk_pressure: bool,
-    /// The time of the last check in nanoseconds since 1970.
+    /// Time of the last check, in nanoseconds since the Unix epoch.
     last_check: u64,
 }
 
-/// Nanoseconds between two checks of the room on the disk.
+/// Interval between disk space checks, in nanoseconds.
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
 
 impl Writer {
-    /// Continues after the newest segment of `dir`. At least one segment is kept.
+    /// Creates a writer that starts a new segment in `dir`. At least one segment is retained.
     pub fn new(dir: PathBuf, max_size: u64, max_files: u32) -> Self {
         let number = segments(&dir).last().map_or(1, |last| last + 1);
         let max_files = max_files.max(1);
@@ -48,12 +48,12 @@ impl Writer {
         }
     }
 
-    /// Bytes of records dropped so far because they could not be written.
+    /// Returns the total number of record bytes that could not be written.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Writes encoded whole records.
+    /// Appends complete, encoded records.
     pub fn append(&mut self, records: &[u8], now: u64) {
         if records.is_empty() || self.max_size == 0 {
             return;
@@ -70,7 +70,7 @@ impl Writer {
         }
     }
 
-    /// Whether the disk is short of room. Output is then dropped, so that important writes still succeed.
+    /// Returns whether the disk is low on space. Output is then dropped to preserve space for more important writes.
     fn is_under_disk_pressure(&mut self, now: u64) -> bool {
         if now.abs_diff(self.last_check) >= CHECK_INTERVAL_NANOS {
             self.last_check = now;
@@ -104,7 +104,7 @@ impl Writer {
                 true
             }
             Err(_) => {
-                // A partial record must not stay, because readers could not find the next one.
+                // Remove the partial record, which would prevent readers from locating the next one.
                 if file.set_len(self.size).is_err() {
                     self.rotate();
                 }
@@ -127,26 +127,26 @@ impl Writer {
         let max_files = u64::from(self.max_files);
         for old in segments(&self.dir) {
             if old + max_files <= self.number {
-                // The next rotation tries again to remove a remaining segment.
+                // A failed removal is retried on the next rotation.
                 let _ = fs::remove_file(segment_path(&self.dir, old));
             }
         }
     }
 }
 
-/// Splits the bytes of one stream into lines and records.
+/// Splits a byte stream into lines and encodes them as records.
 pub struct Splitter {
     stream: LogStream,
     pending: Vec<u8>,
 }
 
 impl Splitter {
-    /// A splitter for this stream.
+    /// Creates a splitter for `stream`.
     pub fn new(stream: LogStream) -> Self {
         Self { stream, pending: Vec::new() }
     }
 
-    /// Takes the next bytes, and appends the records of completed lines to `out`.
+    /// Consumes `bytes` and appends a record to `out` for each complete line.
     pub fn feed(&mut self, mut bytes: &[u8], now: u64, out: &mut Vec<u8>) {
         while let Some(end) = memchr(b'\n', bytes) {
             let last = self.emit_full_records(&bytes[..end], now, out);
@@ -157,7 +157,7 @@ impl Splitter {
         self.pending.extend_from_slice(remainder);
     }
 
-    /// Appends the record of an unfinished last line.
+    /// Flushes an unterminated final line.
     pub fn finish(&mut self, now: u64, out: &mut Vec<u8>) {
         if !self.pending.is_empty() {
             encode(out, now, self.stream, false, &self.pending);
@@ -165,7 +165,7 @@ impl Splitter {
         }
     }
 
-    /// Appends the records that a line has filled so far. Returns what is left of its bytes.
+    /// Emits partial records while the line exceeds [`MAX_DATA`]. Returns the remaining bytes.
     fn emit_full_records<'a>(
         &mut self,
         mut bytes: &'a [u8],
@@ -180,7 +180,7 @@ impl Splitter {
         bytes
     }
 
-    /// Appends a record that ends with these bytes. Most lines come as a whole, and are copied once.
+    /// Emits the pending bytes followed by `last`. Most lines arrive in a single read and are copied only once.
     fn emit_record(&mut self, last: &[u8], partial: bool, now: u64, out: &mut Vec<u8>) {
         if self.pending.is_empty() {
             return encode(out, now, self.stream, partial, last);

@@ -1,5 +1,5 @@
-//! The devices that containers may use: the harmless ones in `/dev`, and those that one is given. They may also create device
-//! nodes, which does not permit them to open the devices. `cgroup::device` applies the rules.
+//! Device access rules. Containers can use the standard safe devices in `/dev` and any explicitly granted devices. They
+//! can also create device nodes, but that does not grant access to the devices. `cgroup::device` enforces the rules.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -8,20 +8,20 @@ use std::path::PathBuf;
 use crate::plan::Devices;
 use crate::spec::{Device, DeviceFile, DeviceRule};
 
-/// Permits some kinds of access to some devices.
+/// Device cgroup allow rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     /// `b` for block devices, `c` for character devices.
     pub kind: char,
-    /// `None` stands for all numbers.
+    /// Major number, or `None` to match any.
     pub major: Option<u32>,
-    /// `None` stands for all numbers.
+    /// Minor number, or `None` to match any.
     pub minor: Option<u32>,
     /// Any of `m` (create a node), `r` (read) and `w` (write).
     pub access: &'static str,
 }
 
-/// The rules for all containers. Access to other devices is refused.
+/// Default rules for all containers. Access to other devices is denied.
 pub const ALLOWED: &[Rule] = &[
     Rule { kind: 'c', major: None, minor: None, access: "m" },
     Rule { kind: 'b', major: None, minor: None, access: "m" },
@@ -40,13 +40,13 @@ const fn character(major: u32, minor: Option<u32>) -> Rule {
     Rule { kind: 'c', major: Some(major), minor, access: "rwm" }
 }
 
-/// Names of the files that each container has.
+/// Device nodes created in every container.
 const DEFAULT_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 
-/// What the kernel can be told of access, by the letters.
+/// Valid access strings in the kernel's order.
 const ACCESS_MODES: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
 
-/// The rules for a container: those for all, and those for its own devices.
+/// Returns the default rules plus the rules for the container's devices.
 pub fn rules(devices: &Devices) -> Vec<Rule> {
     let all = |kind| Rule { kind, major: None, minor: None, access: "rwm" };
     match devices {
@@ -59,7 +59,7 @@ pub fn rules(devices: &Devices) -> Vec<Rule> {
     }
 }
 
-/// The same letters in the kernel's order. `None` if there is another one, or none.
+/// Normalizes an access string to the kernel's order. Returns `None` if it is empty or contains an invalid flag.
 pub fn normalize_access(flags: &str) -> Option<&'static str> {
     let is_valid = !flags.is_empty() && flags.chars().all(|flag| "rwm".contains(flag));
     let is_same = |mode: &&str| "rwm".chars().all(|l| mode.contains(l) == flags.contains(l));
@@ -76,7 +76,7 @@ fn device_rule(device: &Device) -> Option<Rule> {
     })
 }
 
-/// A device's file as a container has it.
+/// Attributes of a device node inside a container.
 pub struct DeviceNode {
     pub kind: char,
     pub major: u32,
@@ -86,7 +86,8 @@ pub struct DeviceNode {
     pub gid: u32,
 }
 
-/// What is asked of the file, and for the rest what the host's file has. `None` if that is needed and is no device.
+/// Resolves a node's attributes, using the host device for unspecified values. Returns `None` if the type or numbers are
+/// unspecified and the source is not a device.
 pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     let requested = &device.file;
     let metadata = fs::metadata(&device.source).ok();
@@ -108,15 +109,15 @@ pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     })
 }
 
-/// The major and minor number of a device.
+/// Splits a device ID into its major and minor numbers.
 pub fn numbers(device: u64) -> (u32, u32) {
     (libc::major(device), libc::minor(device))
 }
 
-/// Folders of `/dev` with files of single processes or containers.
+/// Entries in `/dev` that are specific to a process or container.
 const EXCLUDED_ENTRIES: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "ptmx"];
 
-/// All of the host's devices whose files a container does not have anyhow.
+/// Returns all host devices except the ones that every container already has.
 pub fn host_devices() -> Vec<Device> {
     let (mut devices, mut dirs) = (Vec::new(), vec![PathBuf::from("/dev")]);
     while let Some(dir) = dirs.pop() {

@@ -1,16 +1,16 @@
-//! The default system call filter as a table, which follows Docker's rules. The listed calls are allowed, and all others fail
-//! with EPERM. The shim compiles and loads the filter (`shim::filter`).
+//! Default seccomp allowlist, following Docker's profile. Unlisted system calls fail with `EPERM`. The shim compiles and
+//! loads the filter (`shim::seccomp`).
 
-/// A condition for one argument of a call.
+/// Condition on a system call argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     /// Argument `.0` equals `.1`.
     Equal(u32, u64),
-    /// The bits `.1` of argument `.0` equal `.2`.
+    /// Argument `.0`, masked with `.1`, equals `.2`.
     Masked(u32, u64, u64),
 }
 
-/// Calls that are always allowed.
+/// System calls that are always allowed.
 pub const ALWAYS_ALLOWED: &str = "
 accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown chown32
 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64
@@ -56,7 +56,7 @@ utimes vfork vmsplice wait4 waitid waitpid write writev process_vm_readv process
 arch_prctl modify_ldt
 ";
 
-/// Calls allowed only to a container that holds the capability.
+/// System calls that require a capability.
 pub const BY_CAPABILITY: &[(&str, &str)] = &[
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
     (
@@ -82,13 +82,12 @@ pub const BY_CAPABILITY: &[(&str, &str)] = &[
 /// Namespace flags of `clone(2)`: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET.
 const CLONE_NAMESPACES: u64 = 0x7E02_0000;
 
-/// Execution domains `personality(2)` may be set to, and the query value.
+/// Allowed `personality(2)` execution domains, plus the query value.
 const PERSONALITIES: &[u64] = &[0x0, 0x0008, 0x0002_0000, 0x0002_0008, 0xffff_ffff];
 
-/// The address families of sockets, as bits to compare and their value, but for two: 38 (`AF_ALG`, the
-/// kernel's ciphers), faults in which have given root on the host to whoever could open such a
-/// socket, and 40 (`AF_VSOCK`), which reaches the hypervisor past every network namespace. The
-/// kernel reads only 32 bits of the number, so no more may be compared.
+/// Allowed socket address families as (mask, value) pairs. Excludes 38 (`AF_ALG`, the kernel crypto API), which has had
+/// privilege escalation vulnerabilities, and 40 (`AF_VSOCK`), which reaches the hypervisor regardless of network
+/// namespace. The kernel reads only the low 32 bits of the argument, so masks must not include more.
 const ALLOWED_FAMILIES: &[(u64, u64)] = &[
     (0xffff_ffe0, 0),
     (0xffff_fffc, 32),
@@ -99,17 +98,16 @@ const ALLOWED_FAMILIES: &[(u64, u64)] = &[
     (0xffff_fffc, 44),
 ];
 
-/// Whether everyone may open sockets of this address family.
+/// Returns whether the default profile allows sockets of this address family.
 pub fn is_family_allowed(family: u64) -> bool {
     ALLOWED_FAMILIES.iter().any(|(mask, value)| family & mask == *value)
 }
 
-/// One row of the filter: allow the call when the condition holds.
+/// Allow rule: a system call name and an optional condition.
 pub type AllowRule = (&'static str, Option<Condition>);
 
-/// The rows for a container that holds these capabilities, and whether `clone3` must answer
-/// ENOSYS (its flags are behind a pointer no filter can read, so C libraries are made to fall
-/// back to `clone`).
+/// Returns the allow rules for a container with these capabilities, and whether `clone3` must return `ENOSYS`. Filters
+/// cannot inspect the `clone3` flags, which are passed by pointer; `ENOSYS` causes C libraries to fall back to `clone`.
 pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
     let has_capability = |name: &str| capabilities.iter().any(|capability| capability == name);
     let mut rules: Vec<AllowRule> =
@@ -139,7 +137,7 @@ mod tests {
     fn blocks_only_alg_and_vsock_families() {
         let denied: Vec<u64> = (0..48).filter(|family| !is_family_allowed(*family)).collect();
         assert_eq!(denied, [38, 40]);
-        assert!(!is_family_allowed(1 << 32 | 40), "the kernel does not see the upper half");
+        assert!(!is_family_allowed(1 << 32 | 40), "upper 32 bits should be ignored");
     }
 
     #[test]

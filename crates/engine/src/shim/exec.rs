@@ -1,6 +1,7 @@
-//! Runs a further command in a running container. A child of the shim joins the container's cgroup and namespaces, confines
-//! itself as the first process was confined, and forks again. The new process executes the command, and becomes a child of the
-//! shim, which reports its end.
+//! Executes an additional command in a running container.
+//!
+//! A child of the shim joins the container's cgroup and namespaces, applies the same confinement as the main process,
+//! and forks again. The new process executes the command and is reparented to the shim, which reports its exit status.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -30,43 +31,43 @@ use crate::plan::{Plan, SeccompFilter, file};
 use crate::profile;
 use crate::wire::{Command, Failure, FileAction, Streams, TerminalSize};
 
-/// A command that was started.
+/// Spawned exec process.
 pub struct ExecProcess {
     pub pid: Pid,
-    /// Closes when the command runs. If it cannot run, the failure is in the pipe.
+    /// Status pipe. Closed on a successful exec; otherwise contains the failure.
     pub status: OwnedFd,
     pub streams: ParentStdio,
 }
 
-/// Descriptor of the pipe for failures, in the process that becomes the command.
+/// Descriptor of the status pipe in the child process.
 const STATUS_FD: RawFd = 3;
-/// Descriptor of the pipe for the id of the command's process.
+/// Descriptor of the pipe used to report the command's PID.
 const PID_FD: RawFd = 4;
-/// Descriptor of the socket on which the system call filter is registered.
+/// Descriptor of the socket used to register the seccomp listener.
 const NOTIFIER_FD: RawFd = 5;
 
-/// Longest wait for the command's process, in milliseconds. A frozen container, or a working directory on a server that is
-/// gone, would block the shim for ever, and nobody could stop the container.
+/// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a working directory on an
+/// unreachable server would block the shim and prevent the container from being stopped.
 const START_TIMEOUT_MS: u16 = 10_000;
 
-/// A running container, as its commands need it.
+/// Running container in which to execute a command.
 pub struct ExecTarget<'a> {
-    /// Folder of the container.
+    /// Persistent container directory.
     pub dir: &'a Path,
     pub init: Pid,
-    /// The socket on which system call filters are registered.
+    /// Socket used to register seccomp listeners.
     pub notifier: &'a OwnedFd,
 }
 
-/// What runs in the container.
+/// Operation to execute in the container.
 #[derive(Debug, Clone, Copy)]
 pub enum ExecKind<'a> {
     Command(&'a Command),
-    /// This program itself.
+    /// File action, performed by the shim binary.
     Files(&'a FileAction),
 }
 
-/// Starts the command with these streams, or with output and errors as one. Returns when its process exists.
+/// Spawns a command and returns once its process exists. If `streams` is `None`, stdout and stderr share one pipe.
 pub fn spawn(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
@@ -78,7 +79,7 @@ pub fn spawn(
         let (pid, status) = start(target, kind, inside, size)?;
         let streams = receive_terminal(&socket).ok_or_else(|| {
             let _ = kill(pid, Signal::SIGKILL);
-            failure("the command's terminal did not arrive")
+            failure("failed to receive the exec terminal")
         })?;
         return Ok(ExecProcess { pid, status, streams });
     }
@@ -88,7 +89,7 @@ pub fn spawn(
     Ok(ExecProcess { pid, status, streams })
 }
 
-/// Starts the command. Returns the id of its process, and the pipe for a failure.
+/// Starts the command and returns its PID and status pipe.
 fn start(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
@@ -97,7 +98,7 @@ fn start(
 ) -> Result<(Pid, OwnedFd), Failure> {
     let (status, status_write) = pipe().map_err(failure)?;
     let (pid_read, pid_write) = pipe().map_err(failure)?;
-    // SAFETY: this process has one thread, so the child may use the heap freely.
+    // SAFETY: this process is single-threaded, so the child can safely allocate.
     let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
         ForkResult::Child => {
             let [stdin, stdout, stderr] = &inside;
@@ -117,55 +118,55 @@ fn start(
     };
     drop((inside, status_write, pid_write));
     let polled = poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
-    // The helper has nothing left to do, or is blocked.
+    // The helper has either finished or is blocked.
     let kill_helper = || kill(helper, Signal::SIGKILL);
     if polled != Ok(1) {
         let _ = kill_helper();
-        return Err(failure("the command could not be started within 10 s"));
+        return Err(failure("command did not start within 10 seconds"));
     }
     let mut pid = [0; 4];
-    // A process of the container may have got the pipe, and write fewer bytes.
+    // Do not block: a container process may have obtained the pipe and written a short value.
     if set_nonblocking(&pid_read).is_err() || File::from(pid_read).read_exact(&mut pid).is_err() {
         return Err(reported_failure(status));
     }
-    // When the helper ends, the command's process becomes a child of this one.
+    // Once the helper exits, the exec process is reparented to the shim.
     let _ = kill_helper().and_then(|()| waitpid(helper, None));
     let pid = Pid::from_raw(i32::from_le_bytes(pid));
     if !is_child(pid) {
-        return Err(failure("the command's process is not known"));
+        return Err(failure("exec process is not a child of the shim"));
     }
     Ok((pid, status))
 }
 
-/// Whether the process is a child of the shim. A process of the container that may trace others could have got the pipe and
-/// written the id of a process of the host, which the shim would kill later.
+/// Returns whether `pid` is a child of the shim. A container process with ptrace permission could obtain the pipe and
+/// write a host PID, which the shim would later kill.
 fn is_child(pid: Pid) -> bool {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     pid.as_raw() > 0 && waitid(Id::Pid(pid), flags).is_ok()
 }
 
-/// The failure that is in the pipe, or a general one.
+/// Reads the failure from the status pipe, falling back to a generic error.
 fn reported_failure(status: OwnedFd) -> Failure {
-    let failed = |_| failure("the command could not be started");
+    let failed = |_| failure("failed to start command");
     serde_json::from_str(&read_available(status)).unwrap_or_else(failed)
 }
 
-/// Moves this process into the container's cgroup and namespaces. The container does not see it yet, because only the children
-/// of a process enter another pid namespace. Keeps these descriptors as those up to [`NOTIFIER`], and closes all others.
+/// Joins the container's cgroup and namespaces. This process remains invisible to the container because only its
+/// children enter the PID namespace. Renumbers `fds` to 0 through [`NOTIFIER_FD`] and closes all other descriptors.
 ///
-/// A privileged command gets all capabilities, and the system calls that need them.
+/// Privileged commands receive all capabilities and the corresponding system calls.
 fn join_container(
     target: &ExecTarget<'_>,
     is_privileged: bool,
     fds: [&OwnedFd; 6],
 ) -> Result<(Plan, Confinement), Failure> {
     reset_signals();
-    // Processes of the container must not be able to trace this one and its child.
+    // Prevent container processes from tracing this process and its child.
     let _ = nix::sys::prctl::set_dumpable(false);
-    let text =
-        fs::read(target.dir.join(file::PLAN)).map_err(|e| failure(format!("read plan: {e}")))?;
+    let text = fs::read(target.dir.join(file::PLAN))
+        .map_err(|e| failure(format!("failed to read plan: {e}")))?;
     let plan: Plan =
-        serde_json::from_slice(&text).map_err(|e| failure(format!("read plan: {e}")))?;
+        serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
     let capabilities =
         if is_privileged { profile::available_capabilities() } else { plan.capabilities.clone() };
     let confinement = Confinement {
@@ -175,57 +176,56 @@ fn join_container(
         notifier: seccomp::needs_notifier(&plan).then_some(NOTIFIER_FD),
     };
     crate::cgroup::join(&plan.cgroup, target.init.as_raw())
-        .map_err(|e| failure(format!("join cgroup: {e}")))?;
+        .map_err(|e| failure(format!("failed to join cgroup: {e}")))?;
     set_oom_score(plan.oom_score_adj)?;
     for limit in &plan.ulimits {
         set_limit(limit)?;
     }
     if plan.userns_root_id.is_some() {
-        // The container's root may then open /dev/stdout, and give it to another user.
+        // Allow the container's root user to open /dev/stdout and change its owner.
         let root = plan.to_host_id(0);
         for stream in &fds[..3] {
             let _ = fchown(stream, Some(Uid::from_raw(root)), Some(Gid::from_raw(root)));
         }
     }
     join_namespaces(&plan, target.init)?;
-    keep_only(fds).map_err(|e| failure(format!("arrange descriptors: {e}")))?;
+    keep_only(fds).map_err(|e| failure(format!("failed to renumber file descriptors: {e}")))?;
     Ok((plan, confinement))
 }
 
-/// Renumbers these descriptors from 0 and closes all others. Those above standard error are also closed when a command is
-/// executed.
+/// Renumbers `fds` starting at 0 and closes all other descriptors. Descriptors above stderr are marked close-on-exec.
 fn keep_only(fds: [&OwnedFd; 6]) -> nix::Result<()> {
     let count = RawFd::try_from(fds.len()).unwrap_or(RawFd::MAX);
-    // They are moved to free numbers first, because one may have another's new number.
+    // Duplicate to unused numbers first, because a source may occupy another descriptor's target number.
     let moved = fds.map(|fd| fcntl(fd, FcntlArg::F_DUPFD_CLOEXEC(count)));
     for (target, from) in (0..).zip(moved) {
         let flags = if target > 2 { libc::O_CLOEXEC } else { 0 };
-        // SAFETY: the first descriptor is open, and nothing uses the second one any more.
+        // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
         Errno::result(unsafe { libc::dup3(from?, target, flags) })?;
     }
-    // SAFETY: nothing uses the descriptors any more, and this process ends without running destructors.
+    // SAFETY: the descriptors are no longer in use, and this process exits without running destructors.
     let closed = unsafe { libc::syscall(libc::SYS_close_range, count, u32::MAX, 0_u32) };
     Errno::result(closed).map(drop)
 }
 
-/// Confines this process, then forks the one that executes the command, which is the first that the container sees. Writes its
-/// id to the pipe, or the failure.
+/// Confines this process and forks the exec process, which is the first one visible in the container. Reports the PID or
+/// the failure through the pipes.
 fn exec_command(
     plan: &Plan,
     command: &Command,
     size: Option<TerminalSize>,
     confinement: &Confinement,
 ) -> ! {
-    // The terminal belongs to whoever opens it. The container's root can give it to another user, and the host's, who this
-    // process still is in a user namespace, cannot.
+    // The terminal is owned by the user that opens it. In a user namespace, the container's root can change its owner,
+    // but this process, which is still host root, cannot.
     if let Some(Err(err)) = size.map(|size| terminal::allocate(size, 0)) {
         fail(STATUS_FD, &err);
     }
     let command = &with_terminal_type(plan, command, size.is_some());
     let confine =
         || confine(plan, command, confinement).unwrap_or_else(|err| fail(STATUS_FD, &err));
-    // A user's own filter may forbid forks, so only the new process loads it. But if processes of the container can trace others,
-    // the new process must be confined from its start.
+    // A custom profile may deny fork, so it is loaded after forking. However, if container processes can use ptrace, the
+    // new process must be confined from the start.
     let can_trace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
     let path = (can_trace || !matches!(plan.seccomp, SeccompFilter::Custom(_))).then(confine);
     fork_into_container();
@@ -235,17 +235,17 @@ fn exec_command(
     fail(STATUS_FD, &execute(&path.unwrap_or_else(confine), &command.args))
 }
 
-/// Forks the process that the container sees, and writes its id to the pipe. Returns in the new process.
+/// Forks a process into the container's PID namespace and reports its PID. Returns only in the child.
 ///
-/// Processes of the container that can trace others may take the new one's descriptors as soon as it exists. So it never has the
-/// socket for filters: the default filter, which alone needs it, was loaded before.
+/// Container processes with ptrace permission can take the child's descriptors as soon as it exists, so the notifier
+/// socket is closed first. Only the default filter uses the socket, and that filter is already loaded.
 fn fork_into_container() {
     let _ = nix::unistd::close(NOTIFIER_FD);
-    // SAFETY: this process has one thread.
+    // SAFETY: this process is single-threaded.
     match unsafe { nix::unistd::fork() } {
         Ok(ForkResult::Parent { child }) => {
             let pid = child.as_raw().to_le_bytes();
-            // SAFETY: the buffer is valid for its length, and the descriptor open.
+            // SAFETY: the buffer is valid for its length, and the descriptor is open.
             unsafe { libc::write(PID_FD, pid.as_ptr().cast(), pid.len()) };
             exit(0)
         }
@@ -254,14 +254,15 @@ fn fork_into_container() {
             let _ = nix::unistd::setsid();
         }
         Err(Errno::EAGAIN) => {
-            let message = "the container has as many processes as it may have";
+            let message = "container has reached its process limit";
             fail(STATUS_FD, &failure(message))
         }
         Err(error) => fail(STATUS_FD, &failure(format!("fork: {error}"))),
     }
 }
 
-/// Works on files as the container's root, with the capabilities for that alone, whatever the container has.
+/// Runs a file action as the container's root user with only the file capabilities, regardless of the container's
+/// capability set.
 fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
     let confined = files::confine(action, confinement).unwrap_or_else(|err| fail(STATUS_FD, &err));
     fork_into_container();
@@ -270,13 +271,16 @@ fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
 }
 
 fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
-    // SAFETY: plain numbers. The result is checked before it is owned.
+    // SAFETY: the call takes only integers, and the result is checked before use.
     let raw = unsafe { libc::syscall(libc::SYS_pidfd_open, init.as_raw(), 0_u32) };
     let raw = i32::try_from(raw).unwrap_or(-1);
     if raw < 0 {
-        return Err(failure(format!("open container: {}", std::io::Error::last_os_error())));
+        return Err(failure(format!(
+            "failed to open container process: {}",
+            std::io::Error::last_os_error()
+        )));
     }
-    // SAFETY: the descriptor is new, and nobody else owns it.
+    // SAFETY: the descriptor is newly created and has no other owner.
     let pidfd = unsafe { OwnedFd::from_raw_fd(raw) };
     let mut flags = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWPID
@@ -285,10 +289,11 @@ fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWCGROUP;
     flags.set(CloneFlags::CLONE_NEWUSER, plan.userns_root_id.is_some());
-    nix::sched::setns(pidfd, flags).map_err(|e| failure(format!("enter container: {e}")))
+    nix::sched::setns(pidfd, flags)
+        .map_err(|e| failure(format!("failed to join container namespaces: {e}")))
 }
 
-/// Gives this process the user, environment, working directory and limits of the command, and finds the command.
+/// Applies the command's user, environment, working directory and confinement, and returns the path of the executable.
 fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<PathBuf, Failure> {
     let user_spec = command.user.as_deref().unwrap_or(&plan.user);
     let user = user::resolve(&CurrentRoot, user_spec, &plan.groups).map_err(failure)?;
@@ -296,7 +301,7 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
         check_user(&user)?;
     }
     for stream in 0..=2 {
-        // The user may then open /dev/stdout or the terminal. Programs that do not need that run without it.
+        // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all commands need this.
         // SAFETY: the standard streams are open.
         let stream = unsafe { BorrowedFd::borrow_raw(stream) };
         let _ = fchown(stream, Some(Uid::from_raw(user.uid)), None);
@@ -316,7 +321,7 @@ fn confine(plan: &Plan, command: &Command, confinement: &Confinement) -> Result<
     find_executable(name, search_path(&env))
 }
 
-/// The command with a type for its terminal, as Docker gives it, unless it or the container has one.
+/// Adds `TERM=xterm` to commands with a terminal unless `TERM` is already set. Matches Docker.
 fn with_terminal_type(plan: &Plan, command: &Command, has_terminal: bool) -> Command {
     let mut command = command.clone();
     let is_term = |entry: &String| entry.starts_with("TERM=");

@@ -28,18 +28,18 @@ use crate::wire::{Failure, FileAction, FileInfo, NO_FILE, READ_ONLY};
 /// Capabilities for reading and writing all files.
 const CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
 
-/// A file action whose process has been confined.
+/// File action that is ready to run in a confined process.
 pub struct Confined<'a> {
     action: &'a FileAction,
     /// Keeps the detached root mount of an export alive.
     _bare_root: Option<OwnedFd>,
 }
 
-/// Makes this process the container's root user with only the file capabilities, and loads the seccomp filter of `container`.
+/// Switches to the container's root user with only the file capabilities, and loads the seccomp filter from `container`.
 /// The process must already be in the container's cgroup and mount namespace.
 pub fn confine(action: &FileAction, container: Confinement) -> Result<Confined<'_>, Failure> {
     let bare_root = if matches!(action, FileAction::Export) { enter_bare_root() } else { None };
-    // This process executes nothing, so `no_new_privileges` would have no effect.
+    // This process never calls exec, so `no_new_privileges` would have no effect.
     let capabilities = CAPABILITIES.map(str::to_owned).to_vec();
     let confinement = Confinement { capabilities, no_new_privileges: false, ..container };
     confinement.apply(|| User::root().apply())?;
@@ -77,7 +77,7 @@ fn report(path: &Path, error: &io::Error) -> i32 {
     }
 }
 
-/// Makes a path absolute, so that it does not depend on the working directory.
+/// Resolves a path against the root so that it does not depend on the working directory.
 fn from_root(path: &Path) -> PathBuf {
     Path::new("/").join(path)
 }

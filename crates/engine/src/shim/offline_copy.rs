@@ -1,7 +1,7 @@
 //! Runs a file action in a stopped container.
 //!
-//! A child process gets a temporary copy of the container's environment: private namespaces, the container's mounts, and a
-//! cgroup with its device rules. From there on it is confined by [`files`] like the helper in a running container.
+//! A child process runs in a temporary copy of the container's environment: private namespaces, the container's mounts,
+//! and a cgroup with its device rules. It is then confined by [`files`] like the helper in a running container.
 
 use std::fs;
 use std::io::Write;
@@ -27,7 +27,7 @@ use crate::wire::FileAction;
 
 /// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to standard error.
 pub fn run(dir: &Path, run: &Path, action: &str) -> i32 {
-    let action = serde_json::from_str(action).map_err(|e| format!("read the request: {e}"));
+    let action = serde_json::from_str(action).map_err(|e| format!("failed to parse request: {e}"));
     exit_code(action.and_then(|action| supervise(&helper_plan(dir)?, run, &action)))
 }
 
@@ -38,14 +38,16 @@ fn exit_code(result: Result<i32, String>) -> i32 {
     })
 }
 
-/// Returns the container's plan without what only a running container has or needs.
+/// Loads the container's plan and clears the settings that only apply to a running container.
 fn helper_plan(dir: &Path) -> Result<Plan, String> {
-    let text = fs::read(dir.join(file::PLAN)).map_err(|e| format!("read the plan: {e}"))?;
-    let plan: Plan = serde_json::from_slice(&text).map_err(|e| format!("read the plan: {e}"))?;
+    let text = fs::read(dir.join(file::PLAN)).map_err(|e| format!("failed to read plan: {e}"))?;
+    let plan: Plan =
+        serde_json::from_slice(&text).map_err(|e| format!("failed to parse plan: {e}"))?;
     if plan.userns_root_id.is_some() {
-        return Err("the container has users of its own, and its files are only reached while it \
-                    runs"
-            .to_owned());
+        return Err(
+            "container uses a user namespace; its files are only accessible while it is running"
+                .to_owned(),
+        );
     }
     Ok(Plan {
         cgroup: cgroup::file_helper(&plan.cgroup),
@@ -56,7 +58,7 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
         resources: Resources::default(),
         system_paths: false,
         terminal: None,
-        // A custom profile is written for the container's command and may deny what the helper needs.
+        // A custom profile targets the container's command and may deny system calls that the helper requires.
         seccomp: if plan.seccomp == SeccompFilter::None {
             SeccompFilter::None
         } else {
@@ -68,23 +70,24 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
 
 /// Mounts the root filesystem, runs the action in a child process and returns the child's exit code.
 fn supervise(plan: &Plan, run: &Path, action: &FileAction) -> Result<i32, String> {
-    fs::create_dir_all(run).map_err(|e| format!("create {}: {e}", run.display()))?;
+    fs::create_dir_all(run).map_err(|e| format!("failed to create {}: {e}", run.display()))?;
     // A helper that was killed leaves its cgroup behind.
-    cgroup::remove(&plan.cgroup).map_err(|e| format!("remove cgroup: {e}"))?;
+    cgroup::remove(&plan.cgroup).map_err(|e| format!("failed to remove cgroup: {e}"))?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
-        .map_err(|e| format!("unshare mounts: {e}"))?;
+        .map_err(|e| format!("failed to unshare mount namespace: {e}"))?;
     let root_path = rootfs::mount(plan, run, None)?;
     if !matches!(action, FileAction::Export) {
-        // Copy-up comes first, as at the start: a volume that the action writes to is no longer empty.
-        let image = Root::open(&root_path).map_err(|e| format!("open root: {e}"))?;
+        // Run copy-up first, as on container start, because it is skipped once the action has written to the volume.
+        let image =
+            Root::open(&root_path).map_err(|e| format!("failed to open root filesystem: {e}"))?;
         fill_volumes(plan, &image, None).map_err(|failure| failure.message)?;
     }
     let status =
         launch::spawn(plan, |parent| exit_code(run_helper(plan, &root_path, action, &parent)))
             .and_then(|child| {
-                waitpid(child.pid, None).map_err(|e| format!("wait for helper: {e}"))
+                waitpid(child.pid, None).map_err(|e| format!("failed to wait for file helper: {e}"))
             });
     // If this fails, the next helper or the removal of the container tries again.
     let _ = cgroup::remove(&plan.cgroup);
@@ -112,11 +115,12 @@ fn run_helper(
     };
     namespaces::enter(plan)?;
     let filesystem = mounts::Filesystem::new(plan, root)?;
-    // An export contains no volumes, and must not contain new mount points for them.
+    // Exports exclude volumes and must not contain new mount points for them.
     if !matches!(action, FileAction::Export) {
         let shared = SharedTrees::default();
         filesystem.mount_all(Sources { secrets: Vec::new(), users: None, shared: &shared })?;
-        // Clients copy into the working directory before the first start. An invalid one is reported by the start.
+        // Clients copy into the working directory before the first start. An invalid directory is reported when the
+        // container starts.
         let _ = filesystem.create_workdir();
     }
     filesystem.enter()?;

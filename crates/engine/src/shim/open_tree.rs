@@ -1,7 +1,8 @@
-//! Copies of mounts (open_tree(2)), which are attached elsewhere.
+//! Detached mount clones, created with open_tree(2).
 //!
-//! From Linux 5.12 on, a copy gets its attributes before it is attached. On older kernels it gets them afterwards, which is safe
-//! because nobody else is in the shim's mount namespace. What older kernels cannot do is refused.
+//! Since Linux 5.12, attributes are set before a clone is attached. On older kernels they are set afterwards, which is
+//! safe because no other process is in the shim's mount namespace. Operations that older kernels do not support return
+//! an error.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,52 +16,52 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::inode::descriptor_path;
 
-/// Flags that mount(2) clears in a remount if they are not given again. They have the same numbers there.
+/// Flags that a remount clears unless they are specified again. statvfs(3) and mount(2) use the same values for them.
 const PRESERVED_FLAGS: StatVfsMountFlags = StatVfsMountFlags::RDONLY
     .union(StatVfsMountFlags::NOSUID)
     .union(StatVfsMountFlags::NODEV)
     .union(StatVfsMountFlags::NOEXEC);
 
-/// A copy that is not attached yet.
+/// A detached mount clone.
 pub struct Tree {
     root: OwnedFd,
     attributes: Attributes,
-    /// Whether the attributes must be set after the copy is attached.
+    /// Whether the attributes must be set after the clone is attached.
     needs_remount: bool,
 }
 
-/// Copies of mounts of the host that stay connected with them: what is mounted below one appears below the other.
+/// Clones of host mounts that remain in the host's peer group, so that submounts propagate in both directions.
 #[derive(Default)]
 pub struct SharedTrees(Vec<(PathBuf, OwnedFd)>);
 
 impl SharedTrees {
-    /// Copies the mounts at these paths, and all below them. Must be called where the host's mounts are.
+    /// Recursively clones the mounts at `paths`. Must be called in the host's mount namespace.
     pub fn open(paths: &[PathBuf]) -> Result<Self, String> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
             | OpenTreeFlags::OPEN_TREE_CLOEXEC
             | OpenTreeFlags::AT_RECURSIVE;
         let open = |path: &PathBuf| match open_tree(rustix::fs::CWD, path, flags) {
             Ok(root) => Ok((path.clone(), root)),
-            Err(error) => Err(format!("share {}: {error}", path.display())),
+            Err(error) => Err(format!("failed to clone shared mount {}: {error}", path.display())),
         };
         paths.iter().map(open).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The copy of the mount at this path.
+    /// Returns the clone of the mount at `path`.
     pub fn get(&self, path: &Path) -> Option<&OwnedFd> {
         self.0.iter().find(|(source, _)| source == path).map(|(_, root)| root)
     }
 }
 
-/// The host's files with its own mounts, also those that come later. No process of a container may ever have it.
+/// The root directory in the host's mount namespace, including later mounts. Must never be passed to a container process.
 pub struct HostRoot(OwnedFd);
 
 impl HostRoot {
-    /// Must be called where the host's mounts are.
+    /// Opens the root directory. Must be called in the host's mount namespace.
     pub fn open() -> Result<Self, String> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open("/", flags, Mode::empty());
-        root.map(Self).map_err(|error| format!("open the host's root folder: {error}"))
+        root.map(Self).map_err(|error| format!("failed to open host root directory: {error}"))
     }
 
     /// Opens a file by its absolute path.
@@ -70,19 +71,19 @@ impl HostRoot {
     }
 }
 
-/// How a copy differs from its original.
+/// Attributes to apply to a mount clone.
 #[derive(Clone, Copy, Default)]
 pub struct Attributes {
-    /// Flags `MOUNT_ATTR_…`, which also apply to mounts below.
+    /// `MOUNT_ATTR_*` flags, which also apply to submounts.
     pub flags: u64,
-    /// Whether mounts below the copy and below the original stay independent.
+    /// Whether to disable mount propagation between the clone and the original.
     pub private: bool,
-    /// The user namespace in which files have the ids that they have on disk.
+    /// User namespace for an ID-mapped mount. In this namespace, files have their on-disk IDs.
     pub user_namespace: Option<RawFd>,
 }
 
 impl Tree {
-    /// Copies the mount at `source`, and the mounts below it if `recursive`.
+    /// Clones the mount at `source`, including submounts if `recursive` is set.
     pub fn open(source: &Path, recursive: bool, attributes: Attributes) -> io::Result<Self> {
         let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
         if recursive {
@@ -91,11 +92,14 @@ impl Tree {
         Self::from_fd(open_tree(rustix::fs::CWD, source, flags)?, attributes)
     }
 
-    /// A copy that was made already.
+    /// Wraps an existing clone and applies `attributes`.
     pub fn from_fd(root: OwnedFd, attributes: Attributes) -> io::Result<Self> {
         let needs_remount = match set_attributes(&root, attributes) {
             Err(Errno::ENOSYS) if attributes.user_namespace.is_some() => {
-                return Err(io::Error::new(ErrorKind::Unsupported, "that takes Linux 5.12"));
+                return Err(io::Error::new(
+                    ErrorKind::Unsupported,
+                    "ID-mapped mounts require Linux 5.12 or later",
+                ));
             }
             Err(Errno::ENOSYS) => true,
             other => other.map(|()| false)?,
@@ -103,7 +107,7 @@ impl Tree {
         Ok(Self { root, attributes, needs_remount })
     }
 
-    /// Mounts the copy on an open file or folder.
+    /// Attaches the clone to an open file or directory.
     pub fn attach(&self, target: BorrowedFd<'_>) -> io::Result<()> {
         let flags =
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
@@ -119,8 +123,8 @@ impl Tree {
             return Ok(());
         }
         if self.has_submounts()? {
-            let reason = "it has file systems mounted below, which can be made read-only with it \
-                          only from Linux 5.12 on";
+            let reason =
+                "source has submounts, and recursive read-only mounts require Linux 5.12 or later";
             return Err(io::Error::new(ErrorKind::Unsupported, reason));
         }
         add_flags(&self.root, self.attributes.flags)
@@ -134,7 +138,7 @@ impl Tree {
     }
 }
 
-/// Makes an attached mount read-only. Its submounts do not change.
+/// Remounts an attached mount read-only. Submounts are not affected.
 pub fn set_read_only(mount_root: &impl AsFd) -> io::Result<()> {
     add_flags(mount_root, libc::MOUNT_ATTR_RDONLY)
 }
@@ -163,7 +167,8 @@ fn set_attributes(root: &OwnedFd, attributes: Attributes) -> nix::Result<()> {
         propagation: if private { libc::MS_PRIVATE } else { 0 },
         userns_fd: user_namespace.and_then(|fd| u64::try_from(fd).ok()).unwrap_or(0),
     };
-    // SAFETY: the path is a constant that ends in zero. The kernel reads the attributes within the call, up to their given size.
+    // SAFETY: the path is a NUL-terminated constant. The kernel reads at most the specified size of `attr`, and only
+    // during the call.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

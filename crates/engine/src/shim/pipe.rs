@@ -1,4 +1,4 @@
-//! Pipes and sockets between the shim and its children.
+//! Pipe and socket helpers for communication between the shim and its children.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read};
@@ -9,12 +9,12 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 
-/// Makes a pipe whose ends are closed when a command is executed.
+/// Creates a close-on-exec pipe.
 pub fn pipe() -> Result<(OwnedFd, OwnedFd), String> {
     nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|e| format!("pipe: {e}"))
 }
 
-/// Makes reads from a descriptor return at once.
+/// Sets `O_NONBLOCK` on a descriptor.
 pub fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
     let flags = fcntl(fd, FcntlArg::F_GETFL)?;
     let flags = OFlag::from_bits_truncate(flags) | OFlag::O_NONBLOCK;
@@ -22,17 +22,17 @@ pub fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads the text that is in a pipe now. Other processes may still hold the writing end, so there may be no end to wait for.
+/// Reads the currently buffered text from a pipe. Does not wait for EOF, because other processes may still hold the write end.
 pub fn read_available(pipe: OwnedFd) -> String {
     let mut text = String::new();
     if set_nonblocking(&pipe).is_ok() {
-        // The read ends with an error when the pipe is empty, and keeps what it has read before.
+        // The read fails once the pipe is empty, but retains the data read so far.
         let _ = File::from(pipe).read_to_string(&mut text);
     }
     text
 }
 
-/// Reads once; `None` at the end of the pipe, and 0 if it is empty.
+/// Performs a single read. Returns `None` at EOF or on error, and 0 if no data is available.
 pub fn read_some(fd: &OwnedFd, buffer: &mut [u8]) -> Option<usize> {
     loop {
         match nix::unistd::read(fd.as_fd(), buffer) {
@@ -45,7 +45,7 @@ pub fn read_some(fd: &OwnedFd, buffer: &mut [u8]) -> Option<usize> {
     }
 }
 
-/// Sends a text with copies of descriptors. Does not wait until there is room for it.
+/// Sends a payload and descriptors over a Unix socket without blocking.
 pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) -> nix::Result<()> {
     let rights = [ControlMessage::ScmRights(descriptors)];
     let rights = if descriptors.is_empty() { &[][..] } else { &rights };
@@ -54,7 +54,7 @@ pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) ->
     if sent == payload.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
 }
 
-/// Takes the descriptors that came with a text of one byte. There are none if nothing is there now.
+/// Receives the descriptors attached to a one-byte message. Returns an empty list if no message is pending.
 pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut byte = [0];
     let mut payload = [IoSliceMut::new(&mut byte)];
@@ -64,7 +64,7 @@ pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut received = Vec::new();
     for part in message.iter().filter_map(|message| message.cmsgs().ok()).flatten() {
         if let ControlMessageOwned::ScmRights(raw) = part {
-            // SAFETY: the descriptors are new, and nobody else owns them.
+            // SAFETY: the descriptors were just received and have no other owner.
             received.extend(raw.into_iter().map(|raw| unsafe { OwnedFd::from_raw_fd(raw) }));
         }
     }

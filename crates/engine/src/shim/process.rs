@@ -1,6 +1,5 @@
-//! The last steps of a container's process before it runs its command: it finds the command, gives up capabilities, loads the
-//! system call filter and executes. The first process and commands run by `exec` take the same steps, so both are confined
-//! alike.
+//! Final setup of a container process: resolves the executable, drops capabilities, loads the seccomp filter and calls
+//! exec. The main process and exec processes share this code, so they are confined identically.
 
 pub mod init;
 
@@ -49,10 +48,10 @@ pub fn set_limit(limit: &Ulimit) -> Result<(), Failure> {
     crate::ulimit::raise_hard_limit(limit).map_err(failure)?;
     let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
     nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
-        .map_err(|e| failure(format!("set ulimit {}: {e}", limit.name)))
+        .map_err(|e| failure(format!("failed to set ulimit {}: {e}", limit.name)))
 }
 
-/// Changes the working directory. Failures have the codes that shells give for commands that cannot run.
+/// Changes the working directory. Failures use the shell exit codes for commands that cannot be executed.
 pub fn change_directory(workdir: &str) -> Result<(), Failure> {
     let invalid = |reason: &str, code| {
         let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
@@ -61,20 +60,20 @@ pub fn change_directory(workdir: &str) -> Result<(), Failure> {
     if !workdir.starts_with('/') {
         return Err(invalid("must be an absolute path", NOT_EXECUTABLE));
     }
-    // The second call fails if the directory is outside of the container's root.
+    // `current_dir` fails if the directory is outside the container's root.
     let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
     entered.map(drop).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => invalid("does not exist", NOT_FOUND),
-        _ => invalid(&format!("cannot be entered: {error}"), NOT_EXECUTABLE),
+        _ => invalid(&format!("is not accessible: {error}"), NOT_EXECUTABLE),
     })
 }
 
-/// The value of `PATH` in an environment list.
+/// Returns the value of `PATH` in `env`.
 pub fn search_path(env: &[String]) -> &str {
     env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or("")
 }
 
-/// Finds a command as a shell does, with the same exit codes for failures.
+/// Resolves an executable like a shell, with the same exit codes on failure.
 pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
     if name.contains('/') {
         return match check_executable(Path::new(name)) {
@@ -97,8 +96,12 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
     if found_denied {
         return Err(denied(name));
     }
-    // Whoever gives an option behind the name of an image or container has it run as a command.
-    let hint = if name.starts_with('-') { ": options go before the name" } else { "" };
+    // An option specified after the image or container name is interpreted as the command.
+    let hint = if name.starts_with('-') {
+        ": options must precede the image or container name"
+    } else {
+        ""
+    };
     let message = format!("executable file not found in $PATH: \"{}\"{hint}", excerpt(name));
     Err(Failure { message, code: NOT_FOUND })
 }
@@ -114,44 +117,44 @@ fn check_executable(path: &Path) -> io::Result<()> {
     nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).map_err(io::Error::from)
 }
 
-/// Sets how likely the kernel kills this process when memory runs out. The default is 0, because containers must not inherit the
-/// daemon's protection.
+/// Sets the OOM score adjustment. Defaults to 0 so that containers do not inherit the daemon's OOM protection.
 pub fn set_oom_score(requested: Option<i32>) -> Result<(), Failure> {
     let score = requested.unwrap_or(0);
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
         Err(error) if requested.is_some() => {
-            let message = format!("set the oom score adjustment to {score}: {error}");
+            let message = format!("failed to set OOM score adjustment to {score}: {error}");
             Err(Failure { message, code: 0 })
         }
-        // The host may not allow a lower value than the present one.
+        // The host may not permit lowering the current value.
         _ => Ok(()),
     }
 }
 
-/// The limits of a container's process.
+/// Security restrictions for a container process.
 #[derive(Clone)]
 pub struct Confinement {
     pub capabilities: Vec<String>,
-    /// The compiled system call filter. Empty if there is none.
+    /// Compiled seccomp filter. Empty if seccomp is disabled.
     pub filter: Vec<u8>,
-    /// Whether programs such as `sudo` cannot give the process more rights.
+    /// Whether to prevent privilege escalation through binaries such as `sudo`.
     pub no_new_privileges: bool,
-    /// A socket on which the shim gets the notifications of the filter. Executing a command closes it.
+    /// Close-on-exec socket for sending the seccomp listener to the shim.
     pub notifier: Option<RawFd>,
 }
 
 impl Confinement {
-    /// Confines this process for good. It must still be privileged. `become_user` may change its user in between.
+    /// Irreversibly confines this process, which must still be privileged. `become_user` is called before the final
+    /// capabilities are set.
     pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let mask = capabilities::mask(&self.capabilities);
         capabilities::restrict_bounding_set(mask);
-        // Loading the filter needs privileges, or `no_new_privileges`. In the second case it comes last, so that the filter need
-        // not allow the calls in between.
+        // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it last so that the filter
+        // does not have to allow the intermediate system calls.
         if !self.no_new_privileges {
             self.load_filter()?;
         }
         become_user()?;
-        capabilities::set(mask).map_err(|()| last_error("set capabilities"))?;
+        capabilities::set(mask).map_err(|()| last_error("failed to set capabilities"))?;
         if self.no_new_privileges { self.load_filter() } else { Ok(()) }
     }
 
@@ -159,7 +162,7 @@ impl Confinement {
         match self.filter.as_slice() {
             [] => Ok(()),
             filter => load_filter(filter, self.notifier)
-                .map_err(|()| last_error("load system call filter")),
+                .map_err(|()| last_error("failed to load seccomp filter")),
         }
     }
 }
@@ -181,7 +184,7 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
         .collect();
     let Ok(len) = u16::try_from(program.len()) else { return Err(()) };
     let program = libc::sock_fprog { len, filter: program.as_ptr().cast_mut() };
-    // SAFETY: the program and its instructions outlive the call, which copies them.
+    // SAFETY: the `sock_fprog` and its instructions outlive the call, which copies them.
     let load = |flags: libc::c_ulong| unsafe {
         let program = std::ptr::from_ref(&program);
         libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, program)
@@ -190,16 +193,16 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
         && let Ok(listener) = i32::try_from(load(libc::SECCOMP_FILTER_FLAG_NEW_LISTENER))
         && listener >= 0
     {
-        // If the shim does not get the descriptor, calls that need it fail.
+        // If the shim does not receive the listener, the intercepted system calls fail.
         let _ = send_descriptors(notifier, b"?", &[listener]);
         let _ = nix::unistd::close(listener);
         return Ok(());
     }
-    // A process can have only one filter with notifications. Without them, calls that need the shim fail.
+    // A process can have only one filter with a listener. Without a listener, the intercepted system calls fail.
     if load(0) == 0 { Ok(()) } else { Err(()) }
 }
 
-/// Replaces this process by the command. Returns only if that fails.
+/// Replaces this process with the command. Returns only on failure.
 pub fn execute(path: &Path, args: &[String]) -> Failure {
     reset_signals();
     let c_string = |bytes: &[u8]| CString::new(bytes).unwrap_or_default();
@@ -213,10 +216,10 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
     }
 }
 
-/// Resets all signals for the command, because Rust's runtime ignores SIGPIPE.
+/// Restores the default SIGPIPE handler, which the Rust runtime overrides, and unblocks all signals.
 pub fn reset_signals() {
     let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
-    // SAFETY: the default action runs no code of this program.
+    // SAFETY: the default disposition does not run a handler in this process.
     let _ = unsafe { nix::sys::signal::sigaction(Signal::SIGPIPE, &default) };
     let _ = nix::sys::signal::sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
 }

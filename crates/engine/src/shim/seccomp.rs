@@ -1,6 +1,6 @@
-//! Compiles system call filters (seccomp) and caches them in files. Compiling takes some milliseconds, and the result depends
-//! only on the profile and the capabilities. The default profile is the table in `profile::seccomp`; `custom` reads those of
-//! users.
+//! Compiles seccomp filters and caches them on disk. Compilation takes several milliseconds, and the result depends only
+//! on the profile and the capabilities. The default profile is defined in `profile::seccomp`; `custom` parses
+//! user-supplied profiles.
 
 mod custom;
 
@@ -14,15 +14,15 @@ use super::capabilities;
 use crate::plan::{Plan, SeccompFilter};
 use crate::profile::seccomp::{Condition, allow_rules};
 
-/// Part of the files' names. It must be raised when the table or the compiler's settings change.
+/// Cache format version, included in file names. Increment it when the default profile or compiler settings change.
 const CACHE_VERSION: u32 = 3;
 
-/// Whether the filter notifies the shim of some calls.
+/// Returns whether the filter sends user notifications to the shim.
 pub fn needs_notifier(plan: &Plan) -> bool {
     plan.seccomp == SeccompFilter::Default && cfg!(target_arch = "x86_64")
 }
 
-/// The compiled filter of the plan's container, for a process with these capabilities. Empty if it has none.
+/// Returns the compiled filter for a process with the specified capabilities. The result is empty if seccomp is disabled.
 pub fn load(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> {
     let mask = capabilities::mask(caps);
     let name = match &plan.seccomp {
@@ -41,7 +41,7 @@ pub fn load(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> {
             swarm_disk::write_atomic_with(&path, 0o600, |file| compile(plan, caps, file))
         })
         .and_then(|_| fs::read(&path))
-        .map_err(|e| format!("system call filter: {e}"))
+        .map_err(|e| format!("failed to compile seccomp filter: {e}"))
 }
 
 fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
@@ -50,7 +50,7 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
         SeccompFilter::Custom(name) => {
             let path = plan.seccomp_dir.join(format!("{name}.json"));
             let text = fs::read_to_string(path)
-                .map_err(|e| io::Error::new(e.kind(), format!("read profile: {e}")))?;
+                .map_err(|e| io::Error::new(e.kind(), format!("failed to read profile: {e}")))?;
             let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
             let host = custom::Host { capabilities: caps, kernel: &kernel };
             custom::build(&text, &host).map_err(io::Error::other)?
@@ -68,29 +68,28 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
     context.export_bpf(file).map_err(io::Error::other)
 }
 
-/// One instruction of a filter: its code, how many instructions are skipped if a comparison holds and if it does not, and a
-/// value.
+/// BPF instruction: opcode, jump offset if true, jump offset if false, and operand.
 struct Instruction(u16, u8, u8, u32);
 
 const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
 const JUMP_IF_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
 const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
 
-/// Offset of the call's number in `seccomp_data` (seccomp(2)).
+/// Offset of the system call number in `seccomp_data`; see seccomp(2).
 const CALL_NUMBER: u32 = 0;
-/// Offset of the call's architecture in `seccomp_data`.
+/// Offset of the architecture in `seccomp_data`.
 const ARCHITECTURE: u32 = 4;
 /// Offset of the first argument in `seccomp_data`.
 const FIRST_ARGUMENT: u32 = 16;
-/// `AUDIT_ARCH_I386`: programs of 32 bits.
+/// `AUDIT_ARCH_I386`, used by 32-bit x86 binaries.
 const I386: u32 = 0x4000_0003;
-/// Number of the call `socketcall` for programs of 32 bits.
+/// System call number of `socketcall` on 32-bit x86.
 const SOCKETCALL: u32 = 102;
-/// `SYS_SOCKET`: the first argument with which `socketcall` opens a socket.
+/// `SYS_SOCKET`, the `socketcall` operation that creates a socket.
 const OPEN_SOCKET: u32 = 1;
 
-/// Instructions before the rules. Programs of 32 bits may open a socket by `socketcall`, with the address family behind a
-/// pointer, which a filter cannot read. So the shim is notified, see `serve::seccomp_notifier`.
+/// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address family is passed by
+/// pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
 #[cfg(target_arch = "x86_64")]
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(LOAD, 0, 0, ARCHITECTURE),
@@ -109,13 +108,13 @@ fn build(capabilities: &[String]) -> Result<ScmpFilterContext, libseccomp::error
     for arch in foreign_architectures() {
         context.add_arch(*arch)?;
     }
-    // Level 2 is a binary tree instead of a chain of comparisons, so that calls late in the table are fast too.
+    // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every system call.
     context.set_ctl_optimize(2)?;
     let (mut rules, hide_clone3) = allow_rules(capabilities);
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
     rules.dedup();
     for (name, condition) in rules {
-        // The installed library does not know newer calls, which then stay forbidden.
+        // System calls unknown to the installed libseccomp remain denied.
         let Ok(call) = ScmpSyscall::from_name(name) else { continue };
         match condition {
             None => context.add_rule(ScmpAction::Allow, call)?,
@@ -139,7 +138,7 @@ fn compare(condition: Condition) -> ScmpArgCompare {
     }
 }
 
-/// Architectures of 32 bits whose programs run too, under the same rules.
+/// Returns the 32-bit architectures that are supported under the same rules.
 fn foreign_architectures() -> &'static [ScmpArch] {
     match std::env::consts::ARCH {
         "x86_64" => &[ScmpArch::X86, ScmpArch::X32],

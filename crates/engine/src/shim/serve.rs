@@ -1,5 +1,5 @@
-//! The shim's loop: it writes output to the log, answers requests on the socket and reaps processes. It ends when the container
-//! has ended and everything is written.
+//! Shim event loop: writes container output to the log, serves socket requests and reaps processes. Returns after the
+//! container has exited and all output is flushed.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -34,25 +34,25 @@ use client::{Client, Role};
 use command::{Command, Reader};
 pub use seccomp_notifier::SeccompNotifier;
 
-/// Bytes read from a pipe at once: the default capacity of a pipe.
+/// Read buffer size in bytes. Matches the default pipe capacity.
 const CHUNK_SIZE: usize = 64 << 10;
 
-/// Reads that empty the buffers of a terminal, which are much smaller than a pipe's.
+/// Number of reads required to drain a terminal, which has much smaller buffers than a pipe.
 const TERMINAL_READS: usize = 64;
 
-/// Pause after a failed accept, which would fail again at once while there is no free descriptor or memory.
+/// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Error of a container that was killed because nobody renewed its lease.
-const LEASE_EXPIRED: &str = "its lease ended";
+/// Error reported for a container that was killed because its lease expired.
+const LEASE_EXPIRED: &str = "lease expired";
 
-/// The shim's container.
+/// Container managed by the shim.
 pub struct Container {
-    /// Folder of the container, which stays after a reboot.
+    /// Persistent container directory.
     pub dir: PathBuf,
     pub cgroup: String,
     pub init: Pid,
-    /// The pipe in which the first process reports a failure. `None` after the start.
+    /// Status pipe of the main process. `None` once the container has started.
     pub status: Option<OwnedFd>,
     pub started_at: Option<u64>,
 }
@@ -65,7 +65,7 @@ struct Output {
 struct Server {
     container: Container,
     outputs: [Output; 2],
-    /// What listeners write to: a pipe, or the terminal.
+    /// Stdin pipe or terminal that attached clients write to.
     input: Option<OwnedFd>,
     is_terminal: bool,
     log: Writer,
@@ -73,15 +73,15 @@ struct Server {
     commands: Vec<Command>,
     notifier: SeccompNotifier,
     exit_status: Option<ExitStatus>,
-    /// The time at which the container is killed, unless its lease is renewed before. Such containers must not run twice in a
-    /// cluster, also while no daemon runs here.
+    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs
+    /// twice in the cluster, even while the local daemon is down.
     lease: Option<Instant>,
     expired: bool,
     buffer: Box<[u8; CHUNK_SIZE]>,
     records: Vec<u8>,
 }
 
-/// Serves until the container has ended.
+/// Runs the event loop until the container exits.
 pub fn run(
     container: Container,
     listener: UnixListener,
@@ -95,7 +95,7 @@ pub fn run(
         .map_err(|e| format!("signalfd: {e}"))?;
     let Streams { input, outputs: [out, err] } = streams;
     for output in out.iter().chain(&err) {
-        set_nonblocking(output).map_err(|e| format!("output: {e}"))?;
+        set_nonblocking(output).map_err(|e| format!("failed to configure output pipe: {e}"))?;
     }
     let is_terminal = err.is_none();
     let mut server = Server {
@@ -116,7 +116,7 @@ pub fn run(
         buffer: Box::new([0; CHUNK_SIZE]),
         records: Vec::new(),
     };
-    // The container may have ended before this process could get the signal.
+    // The container may have exited before the signalfd was created.
     server.reap();
     while server.exit_status.is_none() {
         server.handle_events(&listener, &signals)?;
@@ -125,7 +125,7 @@ pub fn run(
     Ok(())
 }
 
-/// What an entry of the poll list belongs to.
+/// Owner of a poll entry.
 #[derive(Clone, Copy)]
 enum Source {
     Signals,
@@ -133,7 +133,7 @@ enum Source {
     Output(usize),
     Client(usize),
     CommandStatus(usize),
-    /// The command, and which of its outputs.
+    /// Command index and output index.
     CommandOutput(usize, usize),
     Notifier(usize),
 }
@@ -175,7 +175,7 @@ impl Server {
     ) -> Result<Vec<(Source, PollFlags)>, String> {
         let mut sources = vec![Source::Signals, Source::Listener];
         let mut fds = vec![watch(signals.as_fd()), watch(listener.as_fd())];
-        // Listeners read as fast as the container writes, or it waits for them.
+        // Apply backpressure: stop reading output while an attached client's buffer is full.
         let clients_ready =
             self.clients.iter().all(|c| c.role != Role::Attached || c.has_capacity());
         for (index, output) in self.outputs.iter().enumerate() {
@@ -213,7 +213,7 @@ impl Server {
             fds.push(watch(fd));
         }
         let timeout = self.lease.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        // The wait is rounded up, because a wait of less than a millisecond would return at once, again and again.
+        // Round up, because a sub-millisecond timeout would cause a busy loop.
         let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
         let timeout = timeout
             .map_or(PollTimeout::NONE, |timeout| timeout.try_into().unwrap_or(PollTimeout::MAX));
@@ -231,7 +231,7 @@ impl Server {
                 Ok((stream, _)) => self.clients.extend(Client::new(stream)),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => {
-                    // The connection is accepted later, but not at once.
+                    // Back off; the pending connection is accepted on a later iteration.
                     std::thread::sleep(ACCEPT_RETRY_DELAY);
                     return;
                 }
@@ -239,7 +239,7 @@ impl Server {
         }
     }
 
-    /// Writes the output that is in a pipe to the log.
+    /// Reads available output and forwards it to the log and attached clients.
     fn read_output(&mut self, index: usize) {
         let output = &mut self.outputs[index];
         let Some(pipe) = &output.pipe else { return };
@@ -257,7 +257,7 @@ impl Server {
                 }
             }
             Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => return,
-            // A terminal that no process has open any more gives an error.
+            // Reading a terminal fails once all processes have closed it.
             Err(_) => {
                 output.lines.finish(time, &mut self.records);
                 output.pipe = None;
@@ -265,7 +265,7 @@ impl Server {
         }
         self.log.append(&self.records, time);
         self.records.clear();
-        // The buffer shrinks again after a burst of output.
+        // Shrink the buffer after a burst of output.
         self.records.shrink_to(2 * CHUNK_SIZE);
     }
 
@@ -318,14 +318,15 @@ impl Server {
                 self.clients[index].confirm(&input);
             }
             Request::CloseInput => {
-                // A terminal has no end that others would not notice.
+                // A terminal's input cannot be closed without affecting other clients.
                 drop(self.input.take_if(|_| !self.is_terminal));
                 self.clients[index].send_result(Ok(()));
             }
             Request::Resize(size) => {
                 let terminal = self.input.as_ref().filter(|_| self.is_terminal);
                 let resized = terminal.map(|terminal| resize(terminal, size));
-                let resized = resized.ok_or_else(|| super::failure("it has no terminal"));
+                let resized =
+                    resized.ok_or_else(|| super::failure("container does not have a terminal"));
                 self.clients[index].send_result(resized);
             }
             Request::Exec(command) => self.exec(index, ExecKind::Command(&command), None),
@@ -339,14 +340,14 @@ impl Server {
         }
     }
 
-    /// Lets the first process execute its command, and waits until it has.
+    /// Releases the main process and waits until it has executed its command.
     fn start(&mut self) -> Result<(), Failure> {
         let Some(status) = self.container.status.take() else {
-            return Err(super::failure("the container was started already"));
+            return Err(super::failure("container has already been started"));
         };
         setup::release().map_err(super::failure)?;
         let mut text = String::new();
-        // The pipe closes when the command runs, or when the process has ended.
+        // The pipe closes on a successful exec or when the process exits.
         let _ = File::from(status).read_to_string(&mut text);
         if !text.is_empty() {
             let failure = serde_json::from_str(&text);
@@ -354,13 +355,13 @@ impl Server {
         }
         let time = now();
         self.container.started_at = Some(time);
-        // The file is for a daemon that comes back after the container has ended.
+        // Persist the start time for a daemon that restarts after the container has exited.
         let path = Path::new(file::STARTED);
         let _ = swarm_disk::with_reserve(path, || fs::write(path, time.to_string()));
         Ok(())
     }
 
-    /// Reaps ended processes.
+    /// Reaps exited child processes.
     fn reap(&mut self) {
         loop {
             let (pid, status) = match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
@@ -381,14 +382,14 @@ impl Server {
         }
     }
 
-    /// Drops clients that have their answer or have disconnected, with their commands.
+    /// Removes finished and disconnected clients, and terminates abandoned commands.
     fn cleanup(&mut self) {
         self.kill_abandoned_commands();
         self.clients.retain(|client| !client.disconnected && !client.finished());
         self.notifier.cleanup();
     }
 
-    /// Writes the rest of the output and the exit status, and sends the status to all clients that wait.
+    /// Flushes the remaining output, writes the exit status and notifies all waiting clients.
     fn finish(&mut self) {
         for index in 0..self.outputs.len() {
             for _ in 0..max_drain_reads(&self.outputs[index].pipe) {
@@ -400,7 +401,7 @@ impl Server {
         let mut status = self.exit_status.take().unwrap_or_default();
         status.error = self.expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_killed = crate::cgroup::oom_kills(&self.container.cgroup) > 0;
-        // A cgroup that is still busy is removed later, with the container.
+        // If the cgroup is still busy, it is removed later with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);
         let _ = write_exit(&self.container.dir, &status);
         for client in &mut self.clients {
@@ -413,8 +414,8 @@ fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
     ExitStatus { code, signal, finished_at: now(), ..ExitStatus::default() }
 }
 
-/// Writes the exit status to a file, which readers find complete or not at all. It is not synced, because a busy disk would
-/// delay the report of the end. After a power cut, the container counts as ended by the restart.
+/// Atomically writes the exit status file. The file is not synced, because a busy disk would delay the exit
+/// notification. After a power loss, the container is treated as terminated by the reboot.
 pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
     let (partial, text) = (dir.join("exit.partial"), serde_json::to_vec(status)?);
     swarm_disk::with_reserve(dir, || fs::write(&partial, &text))?;
@@ -425,13 +426,13 @@ fn watch(fd: BorrowedFd<'_>) -> PollFd<'_> {
     PollFd::new(fd, PollFlags::POLLIN)
 }
 
-/// The number of reads that empty a pipe or terminal after its process has ended. There must be a limit, because the process may
-/// have given the writing end to others that never stop writing.
+/// Returns the number of reads required to drain a pipe or terminal after its process exits. The limit is necessary
+/// because another process may have inherited the write end and write indefinitely.
 fn max_drain_reads(pipe: &Option<OwnedFd>) -> usize {
     let Some(pipe) = pipe else { return 0 };
     match fcntl(pipe, FcntlArg::F_GETPIPE_SZ).map(usize::try_from) {
         Ok(Ok(size)) => size.div_ceil(CHUNK_SIZE),
-        // A read of a terminal gives less than a page at a time.
+        // Terminal reads return less than a page at a time.
         _ => TERMINAL_READS,
     }
 }

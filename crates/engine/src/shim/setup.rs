@@ -1,6 +1,6 @@
-//! Creates the container. This runs in a child of the shim, in the shim's mount namespace: it mounts the image, reads the
-//! secrets, resolves the user, fills empty volumes, and forks the container's [first process](first_process). When this child
-//! exits, the first process becomes a child of the shim.
+//! Container creation. Runs in a child of the shim, in the shim's mount namespace: mounts the image, reads secrets,
+//! resolves the user, populates empty volumes and forks the container's [first process](first_process). When this child
+//! exits, the first process is reparented to the shim.
 
 mod config;
 mod copy_up;
@@ -35,20 +35,19 @@ use crate::plan::{Plan, PlanMount, Report, USERNS_ERROR_CODE, file};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
-/// File in the run folder with the path of the container's cgroup, for the shim, which does not read the plan.
+/// File in the run directory that contains the container's cgroup path. The shim reads it instead of the plan.
 pub const CGROUP_FILE: &str = "cgroup";
-/// Socket in the run directory on which the first process waits for the start.
+/// Socket in the run directory on which the first process waits for the start request.
 const START_SOCKET: &str = "start.sock";
 
-/// The pipe on which the container's first process reports why it could not run its command. It closes without a report when the
-/// command runs.
+/// Pipe on which the first process reports exec failures. Closed without data on a successful exec.
 pub struct Status {
     pub read: OwnedFd,
     pub write: OwnedFd,
 }
 
-/// Makes the container that the plan in `dir` describes. Its system call filter is registered at `notifier`. No mount is
-/// visible on the host.
+/// Creates the container described by the plan in `dir` and registers its seccomp listener with `notifier`. The mounts
+/// are not visible on the host.
 pub fn build(
     dir: &Path,
     run: &Path,
@@ -70,7 +69,7 @@ pub fn build(
     }
 }
 
-/// The failure that the first process has reported, if any.
+/// Returns the failure reported by the first process, if any.
 fn reported_failure(status: OwnedFd) -> Option<Failure> {
     serde_json::from_str(&read_available(status)).ok()
 }
@@ -84,11 +83,13 @@ fn create(
     (shared, host): (&SharedTrees, HostRoot),
 ) -> Result<i32, Failure> {
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)
-        .map_err(|e| failure(format!("unblock signals: {e}")))?;
-    let text = fs::read(dir.join(file::PLAN)).map_err(|e| failure(format!("read plan: {e}")))?;
+        .map_err(|e| failure(format!("failed to unblock signals: {e}")))?;
+    let text =
+        fs::read(dir.join(file::PLAN)).map_err(|e| failure(format!("failed to read plan: {e}")))?;
     let mut plan: Plan =
-        serde_json::from_slice(&text).map_err(|e| failure(format!("read plan: {e}")))?;
-    fs::write(CGROUP_FILE, &plan.cgroup).map_err(|e| failure(format!("write state: {e}")))?;
+        serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
+    fs::write(CGROUP_FILE, &plan.cgroup)
+        .map_err(|e| failure(format!("failed to write cgroup file: {e}")))?;
     let filter = seccomp::load(&plan, &plan.capabilities).map_err(failure)?;
 
     let namespace = UserNamespace::open(&plan)?;
@@ -102,11 +103,13 @@ fn create(
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets = secrets::mount(&plan, run, std::io::stdin().lock()).map_err(failure)?;
     let _network = open_network_namespace(&mut plan, host);
-    let root = Root::open(&root_path).map_err(|e| failure(format!("open root: {e}")))?;
+    let root = Root::open(&root_path)
+        .map_err(|e| failure(format!("failed to open root filesystem: {e}")))?;
     let user = user::resolve(&user::InRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
     if let Some(namespace) = &namespace {
         check_user(&user)?;
-        crate::cgroup::create(&plan.cgroup).map_err(|e| failure(format!("make cgroup: {e}")))?;
+        crate::cgroup::create(&plan.cgroup)
+            .map_err(|e| failure(format!("failed to create cgroup: {e}")))?;
         namespace.set_fs_ids_to_root()?;
     }
     fill_volumes(&plan, &root, namespace.as_ref())?;
@@ -129,14 +132,14 @@ fn create(
         entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
         status: status.write.as_raw_fd(),
         start: UnixListener::bind(START_SOCKET)
-            .map_err(|e| failure(format!("bind {START_SOCKET}: {e}")))?,
+            .map_err(|e| failure(format!("failed to bind {START_SOCKET}: {e}")))?,
     };
     fork_first(&first, stdio, Sources { secrets, users: namespace.as_ref(), shared })
         .map_err(failure)
 }
 
-/// Opens the file of the container's network namespace, which may have been mounted after this process got mounts of its own.
-/// Other files of namespaces are in `/proc`, and are found there.
+/// Opens the network namespace file through the host root, because it may have been mounted after this process unshared
+/// its mounts. Other namespace files are in `/proc` and remain accessible.
 fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     let NetworkMode::Namespace(path) = &mut plan.network else { return None };
     let file = host.open_file(path).ok()?;
@@ -144,13 +147,13 @@ fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     Some(file)
 }
 
-/// Gives the user the standard streams: an unprivileged command may open /dev/stdout, as web servers do.
+/// Changes the owner of the standard streams so that unprivileged commands, such as web servers, can open `/dev/stdout`.
 fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
     let (uid, gid) = (plan.to_host_id(user.uid), plan.to_host_id(user.gid));
-    // Without an input of its own, the container has a file of the host at first.
+    // Without a dedicated stdin, the descriptor initially refers to a host file and must not be modified.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
-            .map_err(|e| failure(format!("chown a standard stream: {e}")))?;
+            .map_err(|e| failure(format!("failed to change owner of standard stream: {e}")))?;
     }
     Ok(())
 }
@@ -169,12 +172,14 @@ fn fork_first(
     Ok(child.pid.as_raw())
 }
 
-/// Lets the first process execute the command.
+/// Signals the first process to execute the command.
 pub fn release() -> Result<(), String> {
-    UnixStream::connect(START_SOCKET).map(drop).map_err(|e| format!("notify the container: {e}"))
+    UnixStream::connect(START_SOCKET)
+        .map(drop)
+        .map_err(|e| format!("failed to notify container process: {e}"))
 }
 
-/// Gives empty volumes the image's files.
+/// Populates empty volumes with the image's content.
 pub(super) fn fill_volumes(
     plan: &Plan,
     root: &Root,
@@ -192,21 +197,23 @@ pub(super) fn fill_volumes(
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
             let path: PathBuf = mount_point.join(file).components().collect();
             namespace.and_then(|_| check_file_owner(plan, &path)).unwrap_or_else(|| {
-                failure(format!("fill a volume with the image's {}: {reason}", path.display()))
+                failure(format!(
+                    "failed to copy {} from the image into a volume: {reason}",
+                    path.display()
+                ))
             })
         })?;
     }
     Ok(())
 }
 
-/// Refuses kernel parameters that do not exist. Those of single network interfaces are not checked, because the host has other
-/// interfaces than the container.
+/// Rejects unknown sysctls. Per-interface sysctls are not checked because the container's interfaces differ from the host's.
 pub(crate) fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), String> {
     let is_per_interface =
         |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
     let exists = |name: &str| Path::new("/proc/sys").join(name.replace('.', "/")).exists();
     match sysctls.keys().find(|name| !is_per_interface(name) && !exists(name)) {
-        Some(name) => Err(format!("there is no sysctl {name} on this node")),
+        Some(name) => Err(format!("sysctl {name} does not exist on this node")),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! The standard streams of a container's first process: the ends that the process gets, and those of the shim.
+//! Standard streams of a container's main process.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -7,23 +7,23 @@ use super::pipe::{pipe, receive_descriptors};
 use super::stdio::{ChildStdio, terminal};
 use crate::plan::StandardStreams;
 
-/// The shim's ends.
+/// The shim's ends of the streams.
 pub struct Streams {
-    /// What the container reads as its input, if that is open. A terminal is its output too.
+    /// The container's stdin, if open. For a TTY, this is the same device as the output.
     pub input: Option<OwnedFd>,
-    /// Standard output and errors. A terminal has both in the first one.
+    /// Stdout and stderr. A TTY uses only the first entry.
     pub outputs: [Option<OwnedFd>; 2],
 }
 
-/// The shim's ends while the container is set up.
+/// The shim's ends of the streams during container setup.
 pub enum PendingStreams {
     Pipes(Streams),
-    /// The socket on which the first process sends its terminal.
+    /// Socket over which the main process sends its PTY master.
     Terminal(OwnedFd),
 }
 
 impl Streams {
-    /// Makes the streams.
+    /// Creates the streams.
     pub fn open(kind: StandardStreams) -> Result<(ChildStdio, PendingStreams), String> {
         if kind == StandardStreams::Terminal {
             let (child, socket) = terminal()?;
@@ -33,8 +33,9 @@ impl Streams {
             let (stdin, input) = pipe()?;
             (stdin, Some(input))
         } else {
-            // The first process replaces it with the container's own /dev/null.
-            let null = File::open("/dev/null").map_err(|e| format!("open /dev/null: {e}"))?;
+            // The main process replaces this with the container's /dev/null.
+            let null =
+                File::open("/dev/null").map_err(|e| format!("failed to open /dev/null: {e}"))?;
             (null.into(), None)
         };
         let (output, stdout) = pipe()?;
@@ -45,15 +46,17 @@ impl Streams {
 }
 
 impl PendingStreams {
-    /// The streams, once the container is set up.
+    /// Returns the final streams. Must be called after container setup.
     pub fn finish(self) -> Result<Streams, String> {
         let socket = match self {
             Self::Pipes(streams) => return Ok(streams),
             Self::Terminal(socket) => socket,
         };
-        let terminal =
-            receive_descriptors(&socket).pop().ok_or("the container's terminal did not arrive")?;
-        let input = terminal.try_clone().map_err(|e| format!("copy a terminal: {e}"))?;
+        let terminal = receive_descriptors(&socket)
+            .pop()
+            .ok_or("failed to receive the container's terminal")?;
+        let input =
+            terminal.try_clone().map_err(|e| format!("failed to duplicate terminal: {e}"))?;
         Ok(Streams { input: Some(input), outputs: [Some(terminal), None] })
     }
 }

@@ -1,5 +1,4 @@
-//! Resolves a user and groups, given as names or numbers, in a container's `/etc/passwd` and
-//! `/etc/group`, by Docker's rules.
+//! Resolves user and group names or IDs against a container's `/etc/passwd` and `/etc/group`, following Docker's rules.
 
 use std::fs::File;
 use std::io::Read;
@@ -13,7 +12,7 @@ use crate::excerpt::excerpt;
 use crate::inode::Inode;
 use crate::wire::Failure;
 
-/// Most bytes that are read of an account file, because images may have files of any size.
+/// Maximum number of bytes read from an account file, which is untrusted and can have any size.
 const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 
 /// The user and groups of a process.
@@ -21,7 +20,7 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 pub struct User {
     pub uid: u32,
     pub gid: u32,
-    /// All groups, with the primary one.
+    /// All groups, including the primary group.
     pub groups: Vec<u32>,
     pub home: String,
 }
@@ -32,7 +31,7 @@ impl User {
         Self { uid: 0, gid: 0, groups: vec![0], home: String::new() }
     }
 
-    /// Gives this process the user and all its groups. Capabilities stay.
+    /// Switches this process to the user and its groups. Capabilities are preserved.
     pub fn apply(&self) -> Result<(), Failure> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
@@ -40,17 +39,19 @@ impl User {
             .and_then(|()| nix::unistd::setresgid(gid, gid, gid))
             .and_then(|()| nix::sys::prctl::set_keepcaps(true))
             .and_then(|()| nix::unistd::setresuid(uid, uid, uid))
-            .map_err(|e| failure(format!("become user {}:{}: {e}", self.uid, self.gid)))
+            .map_err(|e| {
+                failure(format!("failed to switch to user {}:{}: {e}", self.uid, self.gid))
+            })
     }
 }
 
-/// Reads account files.
+/// Source of the `passwd` and `group` files.
 pub trait Accounts {
-    /// Returns an empty text if the file cannot be read.
+    /// Returns the file's contents, or an empty string if it cannot be read.
     fn read(&self, path: &str) -> String;
 }
 
-/// Reads in a root file system from outside, without following links out of it.
+/// Reads from a root filesystem from the outside. Symlinks cannot escape the root.
 pub struct InRoot<'a>(pub &'a Root);
 
 impl Accounts for InRoot<'_> {
@@ -60,13 +61,13 @@ impl Accounts for InRoot<'_> {
     }
 }
 
-/// Reads in the root file system of this process.
+/// Reads from the root filesystem of this process.
 pub struct CurrentRoot;
 
 impl Accounts for CurrentRoot {
     fn read(&self, path: &str) -> String {
-        // The caller is under the container's device rules, but still has all capabilities. With those, a symlink into /proc
-        // could read the kernel log or, in a shared PID namespace, files of the host.
+        // The caller is subject to the container's device rules but still has all capabilities, so a symlink into /proc
+        // could expose the kernel log or, in a shared PID namespace, host files.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS).ok();
         file.filter(|file| fstatfs(file).is_ok_and(|stat| stat.f_type != PROC_SUPER_MAGIC))
@@ -78,7 +79,7 @@ impl Accounts for CurrentRoot {
 fn read_limited(file: File) -> String {
     let mut bytes = Vec::new();
     if file.metadata().is_ok_and(|meta| meta.is_file()) {
-        // After an error, the part that was read counts.
+        // On error, use the data read so far.
         let _ = file.take(MAX_ACCOUNT_FILE_SIZE).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
@@ -126,7 +127,7 @@ fn parse_id(text: &str) -> Option<u32> {
     text.parse().ok().filter(|id| *id < u32::MAX)
 }
 
-/// Whether the entry has this name or this id.
+/// Returns whether the entry matches a name or numeric ID.
 fn entry_matches(entry: &[&str], name: &str) -> bool {
     entry[0] == name || (parse_id(name).is_some() && parse_id(entry[2]) == parse_id(name))
 }

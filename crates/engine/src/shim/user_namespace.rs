@@ -1,10 +1,10 @@
-//! User namespaces of containers: a container's ids are a range of the host's that nobody else uses, so its root has no rights
-//! outside.
+//! Per-container user namespaces. A container's IDs map to an otherwise unused range of host IDs, so its root user is
+//! unprivileged on the host.
 //!
-//! The user namespace exists before the container, as the owner of its network namespace. The host's root sets everything up,
-//! as for any other container, and the first process enters the user namespace last, before it executes its command. Layers,
-//! volumes and binds are mounted with an id mapping, so files keep their ids on disk, and containers with and without a user
-//! namespace can share a volume.
+//! The user namespace is created before the container, as the owner of its network namespace. Setup runs as host root,
+//! as for any other container, and the main process enters the user namespace just before exec. Layers, volumes and bind
+//! mounts are ID-mapped, so files keep their on-disk IDs, and containers with and without a user namespace can share a
+//! volume.
 
 use std::fs::{self, File};
 use std::io;
@@ -30,23 +30,24 @@ use crate::spec::NetworkMode;
 use crate::volume::DATA;
 use crate::wire::Failure;
 
-/// Opens the user namespace that owns another namespace (ioctl_ns(2)).
+/// Request that opens the user namespace owning another namespace; see ioctl_ns(2).
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
-/// Capabilities stay as they are when the user changes (capabilities(7)).
+/// Preserves capabilities across UID changes; see capabilities(7).
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 1 << 2;
 
-/// Number of user and group ids in a container.
+/// Number of user and group IDs in a container.
 const ID_COUNT: u32 = 1 << 16;
 
 /// A container's user namespace.
 pub struct UserNamespace {
     namespace: OwnedFd,
-    /// The id on the host of the container's root.
+    /// Host ID of the container's root user.
     base_id: u32,
 }
 
 impl UserNamespace {
-    /// `None` if the container has the host's users. Fails with [`NO_USERS`] if this host cannot give it a user namespace.
+    /// Opens the container's user namespace, or returns `None` if it uses the host's. Fails with [`USERNS_ERROR_CODE`]
+    /// if the host cannot provide one.
     pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
         let Some(base_id) = plan.userns_root_id else { return Ok(None) };
         let namespace = open_owner(&plan.network).map_err(userns_failure)?;
@@ -55,7 +56,7 @@ impl UserNamespace {
         Ok(Some(userns))
     }
 
-    /// Checks that the file systems of all binds and volumes can map ids.
+    /// Verifies that the filesystems of all bind mounts and volumes support ID mapping.
     fn check(&self, plan: &Plan) -> Result<(), String> {
         for mount in &plan.mounts {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
@@ -65,7 +66,9 @@ impl UserNamespace {
             match Tree::open(source, *recursive, mapped) {
                 Err(error) if source.exists() => {
                     let source = source.display();
-                    return Err(format!("the file system of {source} cannot map ids: {error}"));
+                    return Err(format!(
+                        "filesystem of {source} does not support ID-mapped mounts: {error}"
+                    ));
                 }
                 _ => {}
             }
@@ -73,8 +76,8 @@ impl UserNamespace {
         Ok(())
     }
 
-    /// The namespace with which the ids of the files at `source` are mapped. `None` for devices and for file systems of the
-    /// kernel such as `/proc`, whose ids cannot be mapped.
+    /// Returns the namespace for an ID-mapped mount of `source`, or `None` for devices and pseudo-filesystems such as
+    /// `/proc`, which cannot be ID-mapped.
     pub fn mapping(&self, source: &Path) -> Option<RawFd> {
         let unmapped = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
         let is_pseudo_fs =
@@ -84,14 +87,14 @@ impl UserNamespace {
         (!is_pseudo_fs && !is_device).then_some(self.namespace.as_raw_fd())
     }
 
-    /// Calls `work` with a path where the volume's files have the container's ids, as the files in its root have.
+    /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the container's root filesystem.
     pub fn with_mapped<E: From<String>>(
         &self,
         volume: &Path,
         f: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<(), E> {
         let target = Path::new("./volume");
-        // The folder around a volume's content belongs to the volume too. That around a folder of the host does not.
+        // The parent of a volume's data directory belongs to the volume, but the parent of a host directory does not.
         let (dir, content) = match volume.parent() {
             Some(dir) if volume.ends_with(DATA) => (dir, target.join(DATA)),
             _ => (volume, target.to_owned()),
@@ -102,16 +105,17 @@ impl UserNamespace {
             let tree = Tree::open(dir, dir != volume, mapped)?;
             tree.attach(File::open(target)?.as_fd())
         });
-        mapped.map_err(|e| format!("map the ids of {}: {e}", dir.display()))?;
+        mapped
+            .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", dir.display()))?;
         let result = f(&content);
         let _ = umount2(target, MntFlags::MNT_DETACH);
         result
     }
 
-    /// Makes the container's root the owner of all files that this process and its children make from now on.
+    /// Sets the filesystem IDs so that files created by this process and its children are owned by the container's root user.
     pub fn set_fs_ids_to_root(&self) -> Result<(), Failure> {
         let set_securebits = |bits: libc::c_ulong| {
-            // SAFETY: plain numbers.
+            // SAFETY: all arguments are integers.
             Errno::result(unsafe { libc::prctl(libc::PR_SET_SECUREBITS, bits) })
         };
         set_securebits(SECBIT_NO_SETUID_FIXUP)
@@ -121,10 +125,10 @@ impl UserNamespace {
             })
             .and_then(|()| set_securebits(0))
             .map(drop)
-            .map_err(|e| failure(format!("make files as the container's root: {e}")))
+            .map_err(|e| failure(format!("failed to set filesystem IDs to container root: {e}")))
     }
 
-    /// Prepares the entry of the first process as `user`.
+    /// Prepares the main process to enter the namespace as `user`.
     pub fn entry(&self, plan: &Plan, user: &User) -> Entry {
         let owns_mounts = plan.capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
         Entry { namespace: self.namespace.as_raw_fd(), user: user.clone(), owns_mounts }
@@ -135,12 +139,12 @@ fn userns_failure(message: String) -> Failure {
     Failure { message, code: USERNS_ERROR_CODE }
 }
 
-/// Refuses a user whose ids do not exist in a user namespace.
+/// Rejects a user with IDs outside the range of a user namespace.
 pub fn check_user(user: &User) -> Result<(), Failure> {
     match user.groups.iter().chain([&user.uid, &user.gid]).find(|id| **id >= ID_COUNT) {
         Some(id) => Err(failure(format!(
-            "user {}:{} needs the id {id}, and a container with users of its own has only 0 to {}: \
-             use --userns host",
+            "user {}:{} requires ID {id}, but the user namespace only maps IDs 0 to {}: use \
+             --userns host",
             user.uid,
             user.gid,
             ID_COUNT - 1
@@ -149,8 +153,9 @@ pub fn check_user(user: &User) -> Result<(), Failure> {
     }
 }
 
-/// Returns a failure if the owner of a file in the image does not exist in a user namespace, so that the file cannot be copied
-/// into a volume. The failure is not [`NO_USERS`], because an image must not decide that its container gets the host's users.
+/// Returns a failure if an image file cannot be copied into a volume because its owner is not mapped in the user
+/// namespace. The code is not [`USERNS_ERROR_CODE`], because an image must not be able to force a fallback to the host's
+/// user namespace.
 pub fn check_file_owner(plan: &Plan, path: &Path) -> Option<Failure> {
     let owner = match owner_on_disk(plan, path)? {
         (uid, _) if uid >= ID_COUNT => format!("user {uid}"),
@@ -158,14 +163,14 @@ pub fn check_file_owner(plan: &Plan, path: &Path) -> Option<Failure> {
         _ => return None,
     };
     Some(failure(format!(
-        "the image's {} belongs to {owner}, and a container with users of its own has \
-         only 0 to {}: use --userns host",
+        "{} in the image is owned by {owner}, but the user namespace only maps IDs 0 to {}: use \
+         --userns host",
         path.display(),
         ID_COUNT - 1
     )))
 }
 
-/// The user and group of a file in the topmost layer that has it.
+/// Returns the UID and GID of a file in the topmost layer that contains it.
 fn owner_on_disk(plan: &Plan, path: &Path) -> Option<(u32, u32)> {
     let find = |layer: &PathBuf| Root::open(layer).ok()?.resolve_nofollow(path).ok();
     let file = fstat(plan.layers.iter().rev().find_map(find)?).ok()?;
@@ -175,28 +180,28 @@ fn owner_on_disk(plan: &Plan, path: &Path) -> Option<(u32, u32)> {
 /// Opens the user namespace that owns the container's network namespace.
 fn open_owner(network: &NetworkMode) -> Result<OwnedFd, String> {
     let NetworkMode::Namespace(path) = network else {
-        return Err("its network is the host's".to_owned());
+        return Err("container uses the host network".to_owned());
     };
-    let open_error = |e: io::Error| format!("open {}: {e}", path.display());
+    let open_error = |e: io::Error| format!("failed to open {}: {e}", path.display());
     let network = File::open(path).map_err(open_error)?;
-    // SAFETY: the request takes no argument. The result is checked, and nobody else owns it.
+    // SAFETY: the request takes no argument. The returned descriptor is checked and has no other owner.
     let owner = unsafe {
         let fd = Errno::result(libc::ioctl(network.as_raw_fd(), NS_GET_USERNS));
         File::from_raw_fd(fd.map_err(|e| open_error(e.into()))?)
     };
     let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(open_error);
     if inode(owner.metadata())? == inode(fs::metadata("/proc/self/ns/user"))? {
-        return Err("its network belongs to the host".to_owned());
+        return Err("network namespace is owned by the host's user namespace".to_owned());
     }
     Ok(owner.into())
 }
 
-/// How a container's first process enters its user namespace.
+/// Parameters for moving a container's main process into its user namespace.
 #[derive(Clone)]
 pub struct Entry {
     namespace: RawFd,
     user: User,
-    /// Whether the process also gets a new mount namespace that its root owns, which it needs to mount.
+    /// Whether to also create a mount namespace owned by the container's root user, which is required for mounting.
     owns_mounts: bool,
 }
 
@@ -207,9 +212,9 @@ impl AsRawFd for Entry {
 }
 
 impl Entry {
-    /// Enters the namespace, where this process has all rights. Outside it has none any more.
+    /// Enters the namespace. The process gains all capabilities inside it and loses all capabilities outside.
     pub fn enter(&self) -> Result<(), Failure> {
-        // SAFETY: the process that made the container left the descriptor open for this one.
+        // SAFETY: the process that created the container keeps the descriptor open for this process.
         let namespace = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.namespace) };
         setns(namespace, CloneFlags::CLONE_NEWUSER)
             .and_then(|()| {
@@ -219,7 +224,7 @@ impl Entry {
                     Ok(())
                 }
             })
-            .map_err(|e| failure(format!("enter the user namespace: {e}")))
+            .map_err(|e| failure(format!("failed to enter user namespace: {e}")))
     }
 
     pub fn switch_user(&self) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
-//! The source of a volume with options: a folder of the node, or a file system that is mounted while containers use the volume.
+//! External storage of a volume: a host directory, or a filesystem that is mounted while containers use the volume.
 //!
-//! The options `type`, `o` and `device` are those of Docker's local driver and have the values of mount(8).
+//! The options `type`, `o` and `device` match Docker's local driver and take the same values as mount(8).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-/// The most file systems that are mounted on top of each other. The engine mounts only one.
+/// Maximum number of stacked mounts to unmount. The engine creates only one.
 const MAX_STACKED: usize = 16;
 
-/// The flags of mount(2) by the names of options, and whether the option sets or clears the flag.
+/// Option names, their mount(2) flags, and whether the option sets or clears the flag.
 const FLAGS: [(&str, MsFlags, bool); 18] = [
     ("defaults", MsFlags::empty(), true),
     ("ro", MsFlags::MS_RDONLY, true),
@@ -24,7 +24,7 @@ const FLAGS: [(&str, MsFlags, bool); 18] = [
     ("nosuid", MsFlags::MS_NOSUID, true),
     ("suid", MsFlags::MS_NOSUID, false),
     ("nodev", MsFlags::MS_NODEV, true),
-    // Device files on a foreign file system could give access to the node's devices.
+    // Device nodes on an external filesystem could grant access to the node's devices.
     ("dev", MsFlags::MS_NODEV, true),
     ("noexec", MsFlags::MS_NOEXEC, true),
     ("exec", MsFlags::MS_NOEXEC, false),
@@ -36,33 +36,33 @@ const FLAGS: [(&str, MsFlags, bool); 18] = [
     ("nodiratime", MsFlags::MS_NODIRATIME, true),
     ("relatime", MsFlags::MS_RELATIME, true),
     ("strictatime", MsFlags::MS_STRICTATIME, true),
-    // This option is for programs that mount at boot.
+    // Only relevant to tools that mount filesystems at boot.
     ("_netdev", MsFlags::empty(), true),
 ];
 
-/// The source of a volume with options.
+/// External storage of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Device {
-    /// A directory of this node, with the `MOUNT_ATTR_*` flags other than read-only.
+    /// A host directory, with the `MOUNT_ATTR_*` flags other than read-only.
     Path { path: PathBuf, read_only: bool, recursive: bool, flags: u64 },
-    /// A file system to mount. `data` may contain a password and must not be shown.
+    /// A filesystem to mount. `data` may contain a password and must not be displayed.
     FileSystem { kind: String, device: String, flags: MsFlags, data: Vec<String> },
 }
 
 impl Device {
-    /// Parses the options. Returns `None` if there are none, because the volume then has its own content.
+    /// Parses driver options. Returns `None` if they are empty, in which case the data is stored in the volume's directory.
     pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         if options.is_empty() {
             return Ok(None);
         }
         let get = |key: &str| options.get(key).filter(|value: &&String| !value.is_empty());
         let (Some(kind), Some(device)) = (get("type"), get("device")) else {
-            return Err("its options need type and device".into());
+            return Err("options type and device are required".into());
         };
         if let Some(key) =
             options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str()))
         {
-            return Err(format!("unknown option {key}: want type, o and device"));
+            return Err(format!("unknown option {key}: expected type, o or device"));
         }
         let mount_opts = get("o").map(String::as_str).unwrap_or_default();
         let mount_opts: Vec<&str> =
@@ -71,7 +71,7 @@ impl Device {
         if recursive || mount_opts.contains(&"bind") {
             let path = PathBuf::from(device);
             if !path.is_absolute() {
-                return Err("device must be an absolute path of the node".to_owned());
+                return Err("device must be an absolute path on the node".to_owned());
             }
             let (read_only, flags) = (mount_opts.contains(&"ro"), bind_flags(&mount_opts));
             return Ok(Some(Self::Path { path, read_only, recursive, flags }));
@@ -88,7 +88,8 @@ impl Device {
     }
 }
 
-/// Returns the `MOUNT_ATTR_*` flags of a bind volume. It is `nodev` unless the options say `dev`; only admins can create one.
+/// Returns the `MOUNT_ATTR_*` flags of a bind volume, which only admins can create. The mount is `nodev` unless the
+/// options include `dev`.
 fn bind_flags(options: &[&str]) -> u64 {
     options.iter().fold(libc::MOUNT_ATTR_NODEV, |flags, option| match *option {
         "dev" => flags & !libc::MOUNT_ATTR_NODEV,
@@ -99,25 +100,28 @@ fn bind_flags(options: &[&str]) -> u64 {
     })
 }
 
-/// Mounts a file system on `place`, which no container can replace. Blocks until the server of a network file system answers.
+/// Mounts a filesystem on `target`, a path that containers cannot replace. For a network filesystem, blocks until the
+/// server responds.
 pub fn mount_on(target: &Path, device: &Device) -> Result<(), String> {
     let Device::FileSystem { kind, device, flags, data } = device else { return Ok(()) };
     let data = with_address(kind, device, data)?.join(",");
-    let dir = open_dir(target).map_err(|e| format!("open {}: {e}", target.display()))?;
+    let dir = open_dir(target).map_err(|e| format!("failed to open {}: {e}", target.display()))?;
     let fd_path = format!("/proc/self/fd/{}", dir.as_raw_fd());
     mount(Some(device.as_str()), fd_path.as_str(), Some(kind.as_str()), *flags, Some(data.as_str()))
         .map_err(|errno| match errno {
-            Errno::ENODEV => format!("the kernel of this node knows no file system {kind}"),
-            errno => format!("mount {} as {kind}: {}", printable(device), errno.desc()),
+            Errno::ENODEV => {
+                format!("filesystem type {kind} is not supported by this node's kernel")
+            }
+            errno => format!("failed to mount {} as {kind}: {}", printable(device), errno.desc()),
         })
 }
 
-/// Returns a device or host for an error message, unless it may contain credentials. Viewers can read the errors of tasks.
+/// Returns a device or host for an error message, redacted if it may contain credentials. Task errors are visible to viewers.
 fn printable(source: &str) -> &str {
     if source.contains(['@', '?', '=']) { "<redacted>" } else { source }
 }
 
-/// Unmounts all file systems on `place`. Running containers keep theirs.
+/// Unmounts all filesystems on `target`. Mounts in running containers are not affected.
 pub fn unmount(target: &Path) -> io::Result<()> {
     for _ in 0..MAX_STACKED {
         if !is_mounted(target)? {
@@ -128,14 +132,14 @@ pub fn unmount(target: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("{} is still a mount point", target.display())))
 }
 
-/// Whether something is mounted on `place`. This does not use stat(2), which could wait for a server.
+/// Returns whether `target` is a mount point. Avoids stat(2), which can block on a network server.
 pub fn is_mounted(target: &Path) -> io::Result<bool> {
     let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
     let points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
     Ok(points.map(unescape).any(|point| Path::new(&point) == target))
 }
 
-/// Decodes spaces and similar characters, which are `\040` in the kernel's table.
+/// Decodes the octal escapes in a mountinfo path, such as `\040` for a space.
 fn unescape(point: &str) -> String {
     let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     codes.iter().fold(point.to_owned(), |text, (code, ch)| text.replace(code, ch))
@@ -146,7 +150,7 @@ fn open_dir(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
-/// Adds the server's address to the options. The kernel needs it, and mount(8) has helper programs that resolve the name.
+/// Adds the server's IP address to the options. The kernel requires it; mount(8) relies on helpers to resolve the name.
 fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>, String> {
     let mut data = data.to_vec();
     let host = match kind {
@@ -160,19 +164,23 @@ fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>
         Some(index) => data.remove(index).split_once('=').map(|(_, host)| host.to_owned()),
         None => Some(host.to_owned()),
     };
-    let name = name.filter(|name| !name.is_empty()).ok_or("no server is named: want o: addr=…")?;
+    let name = name
+        .filter(|name| !name.is_empty())
+        .ok_or("no server specified: add addr=<host> to option o")?;
     // The name may be a fragment of the credentials in the device.
     let display_name = if printable(device) == device { printable(&name) } else { "the server" };
     data.push(format!("addr={}", resolve_host(&name, display_name)?));
     Ok(data)
 }
 
-/// Resolves `host`. Errors name it `shown`.
+/// Resolves `host`. Errors refer to it as `display_name`.
 fn resolve_host(host: &str, display_name: &str) -> Result<IpAddr, String> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return Ok(address);
     }
-    let addrs = (host, 0).to_socket_addrs().map_err(|e| format!("look up {display_name}: {e}"))?;
+    let addrs = (host, 0)
+        .to_socket_addrs()
+        .map_err(|e| format!("failed to resolve {display_name}: {e}"))?;
     let mut addrs: Vec<IpAddr> = addrs.map(|address| address.ip()).collect();
     addrs.sort_by_key(IpAddr::is_ipv6);
     addrs.first().copied().ok_or_else(|| format!("{display_name} has no address"))
@@ -214,7 +222,7 @@ mod tests {
     #[test]
     fn rejects_invalid_options() {
         for (options, expected) in [
-            (vec![("type", "nfs")], "need type and device"),
+            (vec![("type", "nfs")], "type and device are required"),
             (vec![("type", "none"), ("device", "x"), ("o", "bind")], "must be an absolute path"),
             (vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")], "unknown option size"),
         ] {
@@ -239,8 +247,8 @@ mod tests {
             Ok("vers=3,addr=10.0.0.9")
         );
         let error = options("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err();
-        assert!(error.starts_with("look up the server"), "{error}");
+        assert!(error.starts_with("failed to resolve the server"), "{error}");
         assert_eq!(options("tmpfs", "tmpfs", &["size=1m"]).as_deref(), Ok("size=1m"));
-        assert!(options("nfs", ":/x", &[]).unwrap_err().contains("no server is named"));
+        assert!(options("nfs", ":/x", &[]).unwrap_err().contains("no server specified"));
     }
 }

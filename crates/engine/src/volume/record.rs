@@ -1,4 +1,4 @@
-//! The record of a volume, in a file beside its content. If the file is damaged or missing, the volume keeps its content and
+//! Volume records, stored next to the volume's data. If a record is corrupt or missing, the volume keeps its data and
 //! loses only its labels and options.
 
 use std::collections::BTreeMap;
@@ -8,12 +8,11 @@ use std::path::Path;
 
 use super::{DATA, Volume, check_name, device};
 
-/// The name of the file.
 const RECORD_FILE: &str = "volume.json";
-/// The name that a damaged file gets.
+/// File name to which a corrupt record is moved.
 const CORRUPT_FILE: &str = "volume.damaged";
 
-/// Reads the record in a volume's folder. A damaged record is an [`ErrorKind::InvalidData`].
+/// Reads the record in a volume directory. Returns [`ErrorKind::InvalidData`] if it is corrupt.
 pub fn read(dir: &Path) -> io::Result<Volume> {
     let json = fs::read(dir.join(RECORD_FILE))?;
     let volume = serde_json::from_slice(&json);
@@ -26,7 +25,7 @@ pub fn write(dir: &Path, volume: &Volume) -> io::Result<()> {
     swarm_disk::write_atomic(&dir.join(RECORD_FILE), 0o600, &serde_json::to_vec(volume)?).map(drop)
 }
 
-/// Repairs the records of all volumes. An error with one volume does not affect the others.
+/// Repairs the records of all volumes, continuing after per-volume errors.
 pub fn recover(root: &Path) -> io::Result<()> {
     for entry in fs::read_dir(root)? {
         let entry = entry?;
@@ -35,7 +34,7 @@ pub fn recover(root: &Path) -> io::Result<()> {
             && entry.file_type()?.is_dir()
             && let Err(error) = recover_one(&entry.path(), &name)
         {
-            tracing::warn!(volume = name, %error, "could not repair the record of a volume");
+            tracing::warn!(volume = name, %error, "failed to repair volume record");
         }
     }
     Ok(())
@@ -45,21 +44,18 @@ fn recover_one(dir: &Path, name: &str) -> io::Result<()> {
     let file = dir.join(RECORD_FILE);
     match read(dir) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            tracing::warn!(%error, "{} is damaged and was set aside", file.display());
+            tracing::warn!(%error, "moving corrupt volume record {} aside", file.display());
             swarm_disk::rename(&file, &dir.join(CORRUPT_FILE))?;
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         other => return other.map(drop),
     }
     let content = dir.join(DATA);
-    // A volume without its own content is created again, with its labels and options, by the next container that uses it.
+    // A volume without local data is recreated, with its labels and options, by the next container that uses it.
     if !has_local_data(&content)? {
         return Ok(());
     }
-    tracing::warn!(
-        volume = name,
-        "the volume has lost its labels and options; its content is kept"
-    );
+    tracing::warn!(volume = name, "volume labels and options were lost; data is preserved");
     let volume = Volume {
         name: name.to_owned(),
         labels: BTreeMap::new(),
@@ -72,7 +68,7 @@ fn recover_one(dir: &Path, name: &str) -> io::Result<()> {
     write(dir, &volume)
 }
 
-/// Whether the volume has files of its own. Those of a mounted file system do not count.
+/// Returns whether the volume has local data, ignoring files on a mounted filesystem.
 fn has_local_data(content: &Path) -> io::Result<bool> {
     if device::is_mounted(content)? {
         return Ok(false);

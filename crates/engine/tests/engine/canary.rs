@@ -78,7 +78,7 @@ fn loop_device() -> File {
     // `struct loop_config`, with only `fd` and `info.lo_flags` set.
     let mut config = [0_u32; 76];
     (config[0], config[15]) = (backing.as_raw_fd().unsigned_abs(), LO_FLAGS_AUTOCLEAR);
-    let control = File::open("/dev/loop-control").expect("the kernel has loop devices");
+    let control = File::open("/dev/loop-control").expect("kernel should support loop devices");
     loop {
         // SAFETY: the request has no argument.
         let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) };
@@ -88,7 +88,7 @@ fn loop_device() -> File {
         if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, config.as_ptr()) } == 0 {
             return device;
         }
-        // Another test has taken this device first.
+        // Another test claimed this device first.
         assert_eq!(io::Error::last_os_error().raw_os_error(), Some(libc::EBUSY));
     }
 }

@@ -1,4 +1,4 @@
-//! Images that are made of containers.
+//! Tests for committing containers to images.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::node::{Node, node, sh};
 use crate::userns::Network;
 
 impl Node {
-    /// Makes an image of the node's root file system.
+    /// Imports the test root filesystem as an image.
     async fn import(&self, name: &str) {
         let mut archive = tar::Builder::new(Vec::new());
         archive.follow_symlinks(false);
@@ -18,7 +18,7 @@ impl Node {
         self.engine.images().import(archive, NewImage::named(name)).await.unwrap();
     }
 
-    /// What a container of the image says.
+    /// Runs a script in a container of `image` and returns its output.
     async fn run_image(&self, image: &str, script: &str) -> String {
         let container = self.engine.create(image_spec(image, script)).await.unwrap();
         self.engine.start(&container.id).await.unwrap();
@@ -31,9 +31,11 @@ fn image_spec(image: &str, script: &str) -> ContainerSpec {
     ContainerSpec { image: image.to_owned(), ..sh(script) }
 }
 
-const MODIFY_SCRIPT: &str = "cd /data; b=/bin/busybox; echo new > own; ln own same; $b chown 33:34 own; \
+const MODIFY_SCRIPT: &str = "cd /data; b=/bin/busybox; echo new > own; ln own same; $b chown \
+ 33:34 own; \
      chmod 4750 own; ln -s own link; $b rm -r sub /etc/group; mkdir sub; echo up; sleep 1000";
-const INSPECT_SCRIPT: &str = "ls -1 /data /etc; cat /data/link; stat -c '%u:%g %a %h' /data /data/own; \
+const INSPECT_SCRIPT: &str = "ls -1 /data /etc; cat /data/link; stat -c '%u:%g %a %h' /data \
+ /data/own; \
      ls /data/sub | wc -l";
 const EXPECTED_OUTPUT: &str = "/data:\nlink\nown\nsame\nsub\n\n/etc:\nhostname\nhosts\npasswd\n\
      resolv.conf\nnew\n33:34 755 1\n33:34 4750 2\n0\n";
@@ -52,7 +54,10 @@ async fn commit_preserves_files_with_and_without_userns() {
         node.wait_for_output(&container, "up").await;
         let image = node.engine.commit(&container.id, NewImage::named(name), true).await.unwrap();
         assert_eq!((image.layers.len(), image.config.cmd.len()), (2, 3));
-        assert!(!node.engine.inspect(&container.id).unwrap().is_paused, "it goes on");
+        assert!(
+            !node.engine.inspect(&container.id).unwrap().is_paused,
+            "container should be unpaused"
+        );
         assert_eq!(node.run_image(name, INSPECT_SCRIPT).await, EXPECTED_OUTPUT, "{name}");
     }
     node.clear().await;
@@ -68,7 +73,7 @@ async fn commit_skips_empty_layer_and_keeps_symlinks() {
 
     let secret = node.dir().join("secret");
     fs::create_dir(&secret).unwrap();
-    fs::write(secret.join("file"), "the host's").unwrap();
+    fs::write(secret.join("file"), "host data").unwrap();
     let script = format!("ln -s {} /out; ln -s {0}/file /one", secret.display());
     let linked = node.engine.create(image_spec("base", &script)).await.unwrap();
     node.engine.start(&linked.id).await.unwrap();
@@ -76,7 +81,7 @@ async fn commit_skips_empty_layer_and_keeps_symlinks() {
     node.engine.commit(&linked.id, NewImage::named("linked"), true).await.unwrap();
     let output = node.run_image("linked", "readlink /one; cat /one /out/file 2>&1").await;
     assert!(
-        output.starts_with(secret.to_str().unwrap()) && !output.contains("the host's"),
+        output.starts_with(secret.to_str().unwrap()) && !output.contains("host data"),
         "{output}"
     );
     node.clear().await;

@@ -1,4 +1,4 @@
-//! What a container cannot do, and the limits it has.
+//! Tests for container confinement and resource limits.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -24,7 +24,10 @@ async fn applies_default_capabilities_and_seccomp() {
     let exec = ExecSpec { cmd, ..ExecSpec::default() };
     let result = node.engine.exec(&container.id, exec).await.unwrap();
     let output = String::from_utf8_lossy(&result.output).into_owned();
-    assert!(output.starts_with(expected), "exec is not confined alike: {output}");
+    assert!(
+        output.starts_with(expected),
+        "exec should be confined like the main process: {output}"
+    );
     node.clear().await;
 }
 

@@ -1,4 +1,4 @@
-//! What hostile images and containers do not reach: the host's files, programs and descriptors.
+//! Tests that malicious images and containers cannot access the host's files, binaries or descriptors.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -8,7 +8,7 @@ use swarm_engine::{ContainerSpec, ExecSpec, Mount, MountKind, Rootfs};
 
 use crate::node::{DEADLINE, Node, node, sh};
 
-/// The test image with one more layer, which `fill` makes.
+/// Returns the test image with an additional layer populated by `fill`.
 fn image_with(node: &Node, fill: impl FnOnce(&Path)) -> Rootfs {
     let layer = node.dir().join("more");
     fs::create_dir(&layer).unwrap();
@@ -18,18 +18,18 @@ fn image_with(node: &Node, fill: impl FnOnce(&Path)) -> Rootfs {
     rootfs
 }
 
-/// A folder of the host that nobody may touch, with one file in it.
+/// Creates a host directory with one file, which containers must not modify.
 fn host_dir(node: &Node) -> PathBuf {
     let dir = node.dir().join("host");
     fs::create_dir(&dir).unwrap();
-    fs::write(dir.join("ptmx"), "the host's").unwrap();
+    fs::write(dir.join("ptmx"), "host data").unwrap();
     dir
 }
 
 fn assert_untouched(dir: &Path) {
     let names: Vec<_> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(names, ["ptmx"]);
-    assert_eq!(fs::read_to_string(dir.join("ptmx")).unwrap(), "the host's");
+    assert_eq!(fs::read_to_string(dir.join("ptmx")).unwrap(), "host data");
 }
 
 fn status_field(pid: i32, field: &str) -> String {
@@ -64,7 +64,7 @@ async fn init_has_same_privileges_as_command() {
         assert_eq!(status_field(pid, "CapEff"), capabilities);
         assert_eq!(status_field(pid, "Seccomp"), "2");
         assert_eq!(fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count(), 3);
-        // Nor does it name folders of the host.
+        // The command line must not reveal host paths.
         let cmdline = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
         assert_eq!(cmdline.trim_end_matches('\0'), "init");
     }
@@ -77,7 +77,7 @@ async fn exec_inherits_no_extra_descriptors() {
     let container = node.run(sh("sleep 1000")).await;
     let cmd = ["ls", "/proc/self/fd"].map(str::to_owned).to_vec();
     let result = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
-    // The last one is the folder being listed.
+    // Descriptor 3 is the directory being listed.
     assert_eq!(String::from_utf8_lossy(&result.await.unwrap().output), "0\n1\n2\n3\n");
     node.clear().await;
 }
@@ -89,10 +89,10 @@ async fn exec_with_background_writers_does_not_block_shim() {
     let script = "for i in $(seq 50); do yes & done; echo done";
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
-    let result = tokio::time::timeout(DEADLINE, exec).await.expect("ends in time").unwrap();
+    let result = tokio::time::timeout(DEADLINE, exec).await.expect("exec timed out").unwrap();
     assert_eq!(result.code, 0);
     let stop = node.engine.stop(&container.id, None, Some(std::time::Duration::ZERO));
-    tokio::time::timeout(DEADLINE, stop).await.expect("is stopped in time").unwrap();
+    tokio::time::timeout(DEADLINE, stop).await.expect("stop timed out").unwrap();
     node.clear().await;
 }
 
@@ -145,7 +145,7 @@ async fn rejects_volume_on_system_dir() {
 #[tokio::test]
 async fn allows_only_default_devices() {
     let Some(node) = node().await else { return };
-    // 10:200 makes network interfaces.
+    // 10:200 is the TUN device, which creates network interfaces.
     let script = "mknod /dev/tun c 10 200 && { true < /dev/tun; } 2>/dev/null && echo opened; \
                 true < /dev/zero && echo zero";
     assert_eq!(node.run_to_exit(sh(script)).await.1, "zero\n");
@@ -204,21 +204,21 @@ async fn mount_errors_describe_conflict() {
     node.clear().await;
 }
 
-/// Set for this test's own program when it runs in a container.
+/// Set when the test binary runs inside a container.
 const PROBE: &str = "SWARM_ENGINE_TEST_SOCKETS";
 
-/// What the kernel answers to a program of 32 bits that asks for a socket in the old way.
+/// Creates a socket with the legacy 32-bit `socketcall` system call and returns the raw result.
 #[cfg(target_arch = "x86_64")]
 fn socketcall(family: u32) -> i32 {
     let (access, flags) = (
         libc::PROT_READ | libc::PROT_WRITE,
         libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_32BIT,
     );
-    // SAFETY: a fresh page, which no other code knows.
+    // SAFETY: maps a new page that no other code references.
     let page = unsafe { libc::mmap(std::ptr::null_mut(), 4096, access, flags, -1, 0) };
     assert_ne!(page, libc::MAP_FAILED);
     let mut result: u64 = 102;
-    // SAFETY: the three numbers fit into the page; the call reads them and changes no memory.
+    // SAFETY: the three arguments fit in the page; the call only reads them.
     unsafe {
         page.cast::<[u32; 3]>().write([family, libc::SOCK_STREAM as u32, 0]);
         std::arch::asm!(
@@ -230,7 +230,7 @@ fn socketcall(family: u32) -> i32 {
     result as i32
 }
 
-/// A container that runs this test program's test `name` after what `line` says.
+/// Returns a container that runs the test `name` from this binary, prefixed with the shell command `script`.
 #[cfg(target_arch = "x86_64")]
 fn probe(script: &str, name: &str) -> ContainerSpec {
     let bind = |source: &Path, target: &str| Mount {
@@ -259,18 +259,18 @@ async fn socketcall_allows_only_default_families() {
         let families =
             [libc::AF_INET, libc::AF_UNIX, libc::AF_ALG, libc::AF_VSOCK, libc::AF_PACKET];
         let results = families.map(|family| socketcall(family as u32).min(0));
-        println!("answers {results:?}");
+        println!("results {results:?}");
         return;
     }
     let Some(node) = node().await else { return };
-    let name = "old_programs_get_the_sockets_that_everyone_gets_and_no_others";
+    let name = "socketcall_allows_only_default_families";
     let (_, output) = node.run_to_exit(probe("", name)).await;
-    assert!(output.contains("answers [0, 0, -1, -1, -1]"), "{output}");
-    // Whoever makes a user namespace has all capabilities, but only there.
+    assert!(output.contains("results [0, 0, -1, -1, -1]"), "{output}");
+    // Creating a user namespace grants all capabilities, but only inside that namespace.
     let cap_add = vec!["SYS_ADMIN".to_owned()];
     let (_, output) =
         node.run_to_exit(ContainerSpec { cap_add, ..probe("unshare -r", name) }).await;
-    assert!(output.contains("answers [0, 0, -1, -1, -1]"), "{output}");
+    assert!(output.contains("results [0, 0, -1, -1, -1]"), "{output}");
     node.clear().await;
 }
 
@@ -279,10 +279,10 @@ async fn socketcall_allows_only_default_families() {
 async fn concurrent_socketcalls_use_one_helper_process() {
     if std::env::var_os(PROBE).is_some() {
         let open_sockets = || {
-            println!("asking");
+            println!("opening");
             loop {
                 let socket = socketcall(libc::AF_INET as u32);
-                // SAFETY: this thread's own descriptor.
+                // SAFETY: this thread owns the descriptor.
                 unsafe { libc::close(socket) };
             }
         };
@@ -292,9 +292,9 @@ async fn concurrent_socketcalls_use_one_helper_process() {
         }
     }
     let Some(node) = node().await else { return };
-    let name = "a_container_that_asks_for_many_sockets_at_once_has_one_process_working_for_it";
+    let name = "concurrent_socketcalls_use_one_helper_process";
     let container = node.run(probe("exec", name)).await;
-    node.wait_for_output(&container, "asking").await;
+    node.wait_for_output(&container, "opening").await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     let shim = status_field(pid, "PPid");
     let children = format!("/proc/{shim}/task/{shim}/children");

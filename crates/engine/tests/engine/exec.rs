@@ -1,4 +1,4 @@
-//! Commands in running containers with streams of their own: pipes and terminals.
+//! Tests for exec sessions with pipes and terminals.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ const TERMINAL: Streams = Streams {
     detached: false,
 };
 
-/// Names how many commands that end at once are run. Many more than by default find rare losses.
+/// Environment variable with the number of short-lived commands to run. Higher values detect rare output loss.
 const RUNS: &str = "SWARM_ENGINE_TEST_RUNS";
 
-/// A shell line as this user.
+/// Returns a command that runs a shell script as `user`.
 pub fn command(script: &str, user: Option<&str>) -> Command {
     let args = ["sh", "-c", script].map(str::to_owned).to_vec();
     Command { args, user: user.map(str::to_owned), ..Command::default() }
@@ -36,7 +36,7 @@ impl Node {
         self.engine.open_session(&container.id, command(script, None), streams).await.unwrap()
     }
 
-    /// Runs a command without input to its end. Its exit code, output and errors.
+    /// Runs a command without input and returns its exit code, stdout and stderr.
     pub async fn session(
         &self,
         container: &Container,
@@ -50,7 +50,7 @@ impl Node {
         result
     }
 
-    /// Waits until the container has a file of this name.
+    /// Waits until `file` exists in the container.
     async fn wait_for_file(&self, container: &Container, file: &str) {
         let path = self.config.root.join("containers").join(&container.id).join("upper").join(file);
         let poll = async {
@@ -59,15 +59,16 @@ impl Node {
                 tick.tick().await;
             }
         };
-        timeout(DEADLINE, poll).await.expect("the file appears in time");
+        timeout(DEADLINE, poll).await.expect("timed out waiting for file");
     }
 }
 
-/// Reads all of a command's output and errors. Its exit code comes first.
+/// Reads a session to completion and returns its exit code, stdout and stderr.
 pub async fn collect(mut session: Session) -> (i32, Vec<u8>, Vec<u8>) {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     loop {
-        let event = timeout(DEADLINE, session.next()).await.expect("something happens in time");
+        let event =
+            timeout(DEADLINE, session.next()).await.expect("timed out waiting for session event");
         match event.unwrap() {
             SessionEvent::Output(LogStream::Stderr, bytes) => errors.extend_from_slice(&bytes),
             SessionEvent::Output(_, bytes) => output.extend_from_slice(&bytes),
@@ -86,10 +87,13 @@ async fn finish(session: Session) -> (i32, String, String) {
 async fn read_until(session: &mut Session, text: &str) -> String {
     let mut output = String::new();
     while !output.contains(text) {
-        let event = timeout(DEADLINE, session.next()).await.expect("something happens in time");
+        let event =
+            timeout(DEADLINE, session.next()).await.expect("timed out waiting for session event");
         match event.unwrap() {
             SessionEvent::Output(_, bytes) => output += std::str::from_utf8(&bytes).unwrap(),
-            SessionEvent::Exited(status) => panic!("ended with {}: {output}", status.code),
+            SessionEvent::Exited(status) => {
+                panic!("command exited with code {}: {output}", status.code)
+            }
         }
     }
     output
@@ -107,14 +111,14 @@ async fn pipes_are_separate_and_stdin_closes() {
     };
     let (session, mut input) =
         node.engine.open_session(&container.id, command, PIPES).await.unwrap();
-    // More than fits into a pipe.
+    // Larger than the pipe buffer.
     let long = "0123456789abcdef".repeat(1 << 14);
     let write = async {
         input.write(long.as_bytes()).await;
         input.close();
     };
     let ((code, output, errors), ()) = tokio::join!(finish(session), write);
-    // The last descriptor is the folder being listed.
+    // Descriptor 3 is the directory being listed.
     let expected = format!("{long}b 33 /etc\n0\n1\n2\n3\n");
     assert!(output == expected, "{} bytes", output.len());
     assert_eq!((code, errors.as_str()), (7, "wrong\n"));
@@ -148,9 +152,9 @@ async fn exec_tty_has_name_size_and_signals() {
     input.terminal.as_ref().unwrap().resize(TerminalSize { rows: 50, columns: 132 });
     input.write(b"stty size\n").await;
     read_until(&mut session, "50 132\r\n").await;
-    // The shell survives what interrupts its command, which says itself that it is in the foreground.
-    input.write(b"sh -c 'echo begun; exec sleep 1000'\n").await;
-    read_until(&mut session, "\nbegun").await;
+    // The shell must survive the interrupt. The command prints a marker once it is in the foreground.
+    input.write(b"sh -c 'echo ready; exec sleep 1000'\n").await;
+    read_until(&mut session, "\nready").await;
     input.write(b"\x03").await;
     input.write(b"echo $((40 + 2)); exit 5\n").await;
     let (code, rest, _) = finish(session).await;
@@ -169,9 +173,9 @@ async fn invalid_command_fails_with_shell_exit_code() {
             assert_eq!(result.unwrap_err().exit_code(), Some(code), "{name}");
         }
     }
-    let unknown = command("true", Some("nobody-here"));
+    let unknown = command("true", Some("no-such-user"));
     let error = node.engine.open_session(&container.id, unknown, PIPES).await.unwrap_err();
-    assert!(error.to_string().contains("unable to find user nobody-here"), "{error}");
+    assert!(error.to_string().contains("unable to find user no-such-user"), "{error}");
     node.engine.stop(&container.id, None, Some(Duration::ZERO)).await.unwrap();
     let late = node.engine.open_session(&container.id, command("true", None), PIPES).await;
     assert!(matches!(late, Err(EngineError::InvalidState { state: "exited", .. })), "{late:?}");
@@ -184,8 +188,8 @@ async fn short_lived_exec_loses_no_output() {
     let container = node.run(sh("sleep 1000")).await;
     let runs = std::env::var(RUNS).map_or(20, |runs| runs.parse().unwrap());
     for number in 0..runs {
-        let script = format!("echo last words {number}; echo of {number} >&2");
-        let (stdout, stderr) = (format!("last words {number}"), format!("of {number}"));
+        let script = format!("echo out {number}; echo err {number} >&2");
+        let (stdout, stderr) = (format!("out {number}"), format!("err {number}"));
         let piped = node.session(&container, command(&script, None), PIPES).await;
         assert_eq!(piped, (0, format!("{stdout}\n"), format!("{stderr}\n")));
         let merged = node.session(&container, command(&script, None), TERMINAL).await;
@@ -198,7 +202,7 @@ async fn short_lived_exec_loses_no_output() {
 async fn stalled_reader_does_not_block_other_commands() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("while :; do echo beat; sleep 0.05; done")).await;
-    // Nobody reads these, so they wait for ever.
+    // These sessions are never read, so the commands block indefinitely.
     let stalled_pipe = node.open(&container, "yes", PIPES).await;
     let stalled_tty = node.open(&container, "yes", TERMINAL).await;
     let (code, output, _) = node.session(&container, command("seq 9999", None), PIPES).await;
@@ -213,7 +217,9 @@ async fn stalled_reader_does_not_block_other_commands() {
             }
         }
     };
-    timeout(DEADLINE, wait_exited).await.expect("commands without a reader are hung up");
+    timeout(DEADLINE, wait_exited)
+        .await
+        .expect("commands should exit after the reader disconnects");
     node.clear().await;
 }
 
@@ -236,7 +242,7 @@ async fn detached_exec_does_not_block_on_output() {
     for file in ["pipes", "terminal", "dropped"] {
         node.wait_for_file(&container, file).await;
     }
-    // Its end is told also to who did not want its output.
+    // The exit status is reported even if the output is discarded.
     assert_eq!(finish(session).await, (3, String::new(), String::new()));
     node.clear().await;
 }

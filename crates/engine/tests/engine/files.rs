@@ -1,4 +1,4 @@
-//! Files that are copied into containers and out of them.
+//! Tests for copying files into and out of containers.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -17,7 +17,7 @@ use crate::standalone::standalone_sh;
 use crate::userns::{bind, volume};
 
 impl Node {
-    /// What comes of an action with this input: its exit code, output and errors.
+    /// Runs a file action with the given input and returns its exit code, stdout and stderr.
     pub async fn run_file_action(
         &self,
         container: &Container,
@@ -38,7 +38,7 @@ impl Node {
 async fn copies_directory_without_tools_in_image() {
     let Some(node) = node().await else { return };
     let script = "mkdir -p /a/b; echo deep > /a/b/file; chmod 640 /a/b/file; echo up; sleep 1000";
-    // Not even root's usual rights are needed.
+    // Copying does not depend on the container's capabilities.
     let spec = ContainerSpec { cap_drop: vec!["ALL".to_owned()], ..sh(script) };
     let container = node.run(spec).await;
     node.wait_for_output(&container, "up").await;
@@ -65,19 +65,19 @@ async fn copy_does_not_follow_symlinks_to_host() {
     let Some(node) = node().await else { return };
     let host = node.dir().join("host");
     fs::create_dir(&host).unwrap();
-    fs::write(host.join("secret"), "the host's").unwrap();
+    fs::write(host.join("secret"), "host data").unwrap();
     let script = format!("ln -s {} /out; echo up; sleep 1000", host.display());
     let container = node.run(sh(&script)).await;
     node.wait_for_output(&container, "up").await;
     let pack = FileAction::Pack { path: "/out/secret".into(), name: "x".to_owned() };
     assert_eq!(node.run_file_action(&container, pack, b"").await.0, 2);
-    // An archive that first makes a link, and then writes through it.
+    // The archive creates a symlink and then writes through it.
     let link = node.dir().join("link");
     symlink(&host, &link).unwrap();
     let mut archive = tar::Builder::new(Vec::new());
     archive.follow_symlinks(false);
-    archive.append_path_with_name(&link, "way").unwrap();
-    archive.append_path_with_name(host.join("secret"), "way/written").unwrap();
+    archive.append_path_with_name(&link, "escape").unwrap();
+    archive.append_path_with_name(host.join("secret"), "escape/written").unwrap();
     let archive = archive.into_inner().unwrap();
     let unpack = FileAction::Unpack { dir: "/data".into(), keep_owners: false };
     assert_ne!(node.run_file_action(&container, unpack, &archive).await.0, 0);
@@ -124,7 +124,7 @@ async fn copy_never_reads_device_swapped_with_file() {
         canary.assert_not_in(&archive);
         assert_eq!((code, errors.as_str()), (0, ""));
     }
-    assert!(!swapper.is_finished(), "the files could not be swapped");
+    assert!(!swapper.is_finished(), "failed to swap the files");
     done.store(true, Ordering::Relaxed);
     swapper.join().unwrap();
     node.clear().await;
@@ -152,7 +152,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
             }
         }
     });
-    let process = poll.await.expect("the helper is confined in a cgroup of its own");
+    let process = poll.await.expect("helper should be confined in its own cgroup");
     let mounts = fs::read_to_string(format!("{process}/mountinfo")).unwrap();
     let options = |target| {
         let mut lines = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());

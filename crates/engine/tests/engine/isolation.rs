@@ -23,7 +23,7 @@ use crate::userns::{Network, volume};
 const CASES: u32 = 64;
 const MAX_SHRINK_STEPS: u32 = 32;
 
-/// Symlink targets. `$C` stands for the canary directory.
+/// Symlink targets. `$C` is replaced with the canary directory.
 const LINK_TARGETS: &[&str] = &[
     "/",
     "$C",
@@ -77,7 +77,7 @@ enum Call {
 
 fn cases() -> impl Strategy<Value = Case> {
     let link = |probability| weighted(probability, select(LINK_TARGETS));
-    // An escape needs several specific links at once, which uniform choices would almost never produce.
+    // An escape requires a specific combination of links, which uniform choices would almost never produce.
     let often = |target| prop_oneof![Just(Some(target)), link(0.8)];
     let source = prop_oneof![
         8 => [often("/"), often("$C")].prop_map(Source::Volume),
@@ -114,7 +114,7 @@ struct Fixture {
     canary: Canary,
     network: Network,
     node: Node,
-    /// Makes the names of layers and volumes unique.
+    /// Counter for unique layer and volume names.
     serial: Cell<u32>,
     started: Cell<u32>,
 }
@@ -206,7 +206,7 @@ impl Fixture {
 
     async fn run(&self, case: &Case) {
         let (node, (spec, paths)) = (&self.node, self.spec(case).await);
-        // Rejecting a case is fine, as long as the canary stays untouched.
+        // The engine may reject a case, as long as the canary is not accessed.
         if let Ok(container) = node.engine.create_on(spec, self.image(case)).await {
             if node.engine.start(&container.id).await.is_ok() {
                 self.started.set(self.started.get() + 1);

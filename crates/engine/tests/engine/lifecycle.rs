@@ -1,4 +1,4 @@
-//! From create to remove: output, exit codes, signals, logs, exec, health.
+//! Container lifecycle tests: output, exit codes, signals, logs, exec and health checks.
 
 use std::time::Duration;
 
@@ -174,7 +174,7 @@ async fn exec_runs_in_container_and_enforces_timeout() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(DEADLINE, wait_killed).await.expect("the slow command is killed");
+    tokio::time::timeout(DEADLINE, wait_killed).await.expect("timed-out command should be killed");
     node.clear().await;
 }
 
@@ -195,7 +195,10 @@ async fn health_state_tracks_check_results() {
     let mut health = node.engine.health(&container.id).unwrap();
     let mut wait_for_state = async |expected: HealthState| {
         let wait = health.wait_for(|state| *state == expected);
-        tokio::time::timeout(DEADLINE, wait).await.expect("health changes in time").unwrap();
+        tokio::time::timeout(DEADLINE, wait)
+            .await
+            .expect("timed out waiting for health state")
+            .unwrap();
     };
     wait_for_state(HealthState::Unhealthy).await;
     let failure = || node.engine.inspect(&container.id).unwrap().health_failure;
@@ -243,7 +246,7 @@ async fn exec_in_frozen_container_does_not_block_shim() {
             .map(|(name, frozen, thawed)| (group.join(name), frozen, thawed))
     });
     let Some((state, frozen, thawed)) = states.into_iter().find(|(path, ..)| path.exists()) else {
-        println!("skipped: this machine freezes no groups");
+        println!("skipped: cgroup freezer is not available");
         return;
     };
     std::fs::write(&state, frozen).unwrap();
@@ -252,9 +255,9 @@ async fn exec_in_frozen_container_does_not_block_shim() {
     let signal = tokio::time::timeout(DEADLINE, node.engine.kill(&container.id, libc::SIGKILL));
     let kill_result = signal.await;
     std::fs::write(&state, thawed).unwrap();
-    let error = result.expect("ends in time").unwrap_err().to_string();
+    let error = result.expect("exec timed out").unwrap_err().to_string();
     assert!(error.ends_with("the command could not be started within 10 s"), "{error}");
-    kill_result.expect("is answered in time").unwrap();
+    kill_result.expect("kill timed out").unwrap();
     assert_eq!(node.wait(&container).await.signal, Some(libc::SIGKILL));
     node.clear().await;
 }

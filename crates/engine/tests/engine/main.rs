@@ -1,12 +1,7 @@
-//! The engine against the real kernel: containers of a busybox root file system, made in a
-//! temporary directory. Needs root and the Debian package `busybox-static`; says so and passes
-//! when either is missing.
+//! Engine integration tests, which run containers on a busybox root filesystem in a temporary directory. They require
+//! root and the Debian package `busybox-static`, and are skipped with a message otherwise.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "tests state their expectations by unwrapping"
-)]
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests unwrap to assert success")]
 
 mod canary;
 mod commit;

@@ -1,4 +1,4 @@
-//! The mounts of a container: what it gets by default, and that no image or volume redirects them to the host.
+//! Tests for the default mounts, and that images and volumes cannot redirect mounts to the host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -262,7 +262,7 @@ async fn sets_up_devices_console_and_sysctls() {
     }
     let outside = ContainerSpec { devices: vec![device("/dev/../etc/zero")], ..sh("true") };
     let error = node.engine.create_on(outside, node.rootfs()).await.unwrap_err().to_string();
-    assert!(error.ends_with("the path must be below /dev"), "{error}");
+    assert!(error.ends_with("path must be under /dev"), "{error}");
     let sysctls = [("kernel.panic".to_owned(), "invalid".to_owned())].into();
     let global = ContainerSpec { sysctls, ..sh("true") };
     let error = node.engine.create_on(global, node.rootfs()).await.unwrap_err().to_string();

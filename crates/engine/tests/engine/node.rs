@@ -1,4 +1,4 @@
-//! A node of one test: an engine with directories and cgroups of its own, removed at the end.
+//! Test fixture: an engine with its own directories and cgroups, which are removed on drop.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +11,7 @@ use swarm_engine::{
     Rootfs,
 };
 
-/// No single step of a test takes longer.
+/// Timeout for a single test step.
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
 const APPLETS: &[&str] = &[
@@ -24,16 +24,16 @@ pub struct Node {
     pub engine: Engine,
     pub config: EngineConfig,
     layer: PathBuf,
-    // Removed last.
+    // Dropped last.
     dir: tempfile::TempDir,
 }
 
-/// Opens a node, or says why the machine cannot.
+/// Creates a test node. Prints a message and returns `None` if the prerequisites are missing.
 pub async fn node() -> Option<Node> {
     let busybox = Path::new("/bin/busybox");
-    // SAFETY: takes nothing and cannot fail.
+    // SAFETY: `geteuid` takes no arguments and cannot fail.
     if unsafe { libc::geteuid() } != 0 || !busybox.exists() {
-        println!("skipped: needs root and the package busybox-static");
+        println!("skipped: requires root and the busybox-static package");
         return None;
     }
     static NEXT_ID: AtomicU32 = AtomicU32::new(0);
@@ -64,7 +64,7 @@ pub async fn node() -> Option<Node> {
 }
 
 impl Node {
-    /// The test's own directory.
+    /// Returns the test's temporary directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -77,14 +77,14 @@ impl Node {
         self.engine.create_on(spec, self.rootfs()).await.unwrap()
     }
 
-    /// Creates and starts.
+    /// Creates and starts a container.
     pub async fn run(&self, spec: ContainerSpec) -> Container {
         let container = self.create(spec).await;
         self.engine.start(&container.id).await.unwrap();
         container
     }
 
-    /// The process id of the container's shim.
+    /// Returns the PID of the container's shim.
     pub fn shim_pid(&self, container: &Container) -> i32 {
         let pid = self.engine.inspect(&container.id).unwrap().pid.unwrap();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
@@ -92,7 +92,7 @@ impl Node {
         parent.unwrap().trim().parse().unwrap()
     }
 
-    /// Runs to the end; the status and all output.
+    /// Runs a container to completion and returns its exit status and output.
     pub async fn run_to_exit(&self, spec: ContainerSpec) -> (ExitStatus, String) {
         let container = self.run(spec).await;
         let status = self.wait(&container).await;
@@ -101,7 +101,10 @@ impl Node {
 
     pub async fn wait(&self, container: &Container) -> ExitStatus {
         let wait = self.engine.wait(&container.id);
-        tokio::time::timeout(DEADLINE, wait).await.expect("ends in time").unwrap()
+        tokio::time::timeout(DEADLINE, wait)
+            .await
+            .expect("timed out waiting for container to exit")
+            .unwrap()
     }
 
     pub async fn output(&self, container: &Container) -> String {
@@ -123,17 +126,17 @@ impl Node {
                     return;
                 }
             }
-            panic!("{text:?} was never written");
+            panic!("log closed before {text:?} appeared");
         };
-        tokio::time::timeout(DEADLINE, search).await.expect("is written in time");
+        tokio::time::timeout(DEADLINE, search).await.expect("timed out waiting for output");
     }
 
-    /// Another engine on the same directories, as after a restart of the daemon.
+    /// Opens a new engine on the same directories, simulating a daemon restart.
     pub async fn reopen(&mut self) {
         self.engine = Engine::open(self.config.clone()).await.unwrap();
     }
 
-    /// Stops and removes everything.
+    /// Stops and removes all containers.
     pub async fn clear(&self) {
         for state in self.engine.list() {
             if state.phase == Phase::Running {
@@ -143,7 +146,7 @@ impl Node {
         }
     }
 
-    /// Cgroups of this node that exist.
+    /// Returns the cgroups of this node's containers.
     pub fn cgroups(&self) -> Vec<PathBuf> {
         let parents = swarm_engine::cgroup::directories(&self.config.cgroup_parent);
         let children = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -158,7 +161,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Also after a failed test: end the containers, then remove their groups.
+        // Kill the containers and remove their cgroups, even if the test failed.
         for group in self.cgroups() {
             let name = group.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let path = format!("/{}/{name}", self.config.cgroup_parent);
@@ -169,7 +172,7 @@ impl Drop for Node {
     }
 }
 
-/// A container that runs a shell line.
+/// Returns a spec that runs a shell script.
 pub fn sh(script: &str) -> ContainerSpec {
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
     ContainerSpec { cmd, ..ContainerSpec::default() }

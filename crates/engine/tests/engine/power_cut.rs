@@ -1,5 +1,5 @@
-//! The power fails at each write of a container's record. The next engine opens, and every container that has a record can be
-//! started again.
+//! Simulates a power failure at each write of a container record. The engine must reopen, and every container with a
+//! record must be able to restart.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,7 +16,7 @@ async fn power_loss_preserves_existing_containers() {
     node.wait(&old).await;
     let containers = node.config.root.join("containers");
     let cuts = PowerCutRecorder::record(&containers, &node.dir().join("cuts"));
-    // One container is set up again, another one is created.
+    // Restart one container and create another.
     node.engine.start(&old.id).await.unwrap();
     node.wait(&old).await;
     let new = node.run(sh("exit 4")).await;
@@ -44,7 +44,7 @@ async fn power_loss_preserves_existing_containers() {
 }
 
 impl Node {
-    /// Puts a copy in the place of the containers' folders. What was not synced is empty, and the run folder is gone.
+    /// Replaces the containers directory with `copy`, truncates unsynced files, and deletes the run directory.
     fn lose_power(&self, copy: &Path) {
         for container in fs::read_dir(copy).unwrap() {
             for file in fs::read_dir(container.unwrap().path()).unwrap() {

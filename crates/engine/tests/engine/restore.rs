@@ -1,4 +1,4 @@
-//! Containers outlive the engine, and a new engine finds them as they are.
+//! Live restore: containers outlive the engine, and a new engine restores their state.
 
 use std::process::Command;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn reports_exit_that_occurred_before_restore() {
     let container = node.run(sh("read x < /fifo; exit 11")).await;
     let unstarted = node.create(sh("exit 12")).await;
     let state = node.engine.inspect(&container.id).unwrap();
-    // The old engine's tasks end with it; the container ends while nobody looks.
+    // The old engine's tasks are dropped with it, so the container's exit is not observed.
     let config = node.config.clone();
     let exit = config.root.join("containers").join(&state.id).join("exit.json");
     tokio::time::timeout(DEADLINE, async {
@@ -44,7 +44,7 @@ async fn reports_exit_that_occurred_before_restore() {
         }
     })
     .await
-    .expect("the exit is written");
+    .expect("exit status should be written");
     node.reopen().await;
     let phase = node.engine.inspect(&container.id).unwrap().phase;
     let Phase::Exited(status) = phase else { panic!("{phase:?}") };
@@ -59,7 +59,7 @@ async fn reports_exit_that_occurred_before_restore() {
 async fn killed_shim_terminates_container_with_error() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    // SAFETY: plain numbers; the process is this test's own shim.
+    // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGKILL) };
     let status = node.wait(&container).await;
     assert_eq!(status.error.as_deref(), Some("its shim was killed"));
@@ -73,7 +73,7 @@ async fn recreates_container_that_was_never_set_up() {
     let spec = || swarm_engine::ContainerSpec { name: "web".into(), ..sh("exit 7") };
     let first = node.create(spec()).await;
     node.engine.stop(&first.id, None, None).await.unwrap();
-    // What is left now is what a daemon leaves that is killed before it starts the shim.
+    // Simulate a daemon that was killed before starting the shim.
     let dir = node.config.root.join("containers").join(&first.id);
     std::fs::remove_file(dir.join("exit.json")).unwrap();
     std::fs::remove_file(node.config.run_dir.join(&first.id[..16]).join("pid")).unwrap();
@@ -87,16 +87,16 @@ async fn recreates_container_that_was_never_set_up() {
 async fn stops_container_with_unresponsive_shim() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    // SAFETY: plain numbers; the process is this test's own shim.
+    // SAFETY: all arguments are integers, and the process is this test's shim.
     unsafe { libc::kill(node.shim_pid(&container), libc::SIGSTOP) };
     let stop = node.engine.stop(&container.id, None, Some(Duration::ZERO));
-    let status = tokio::time::timeout(DEADLINE, stop).await.expect("ends in time").unwrap();
+    let status = tokio::time::timeout(DEADLINE, stop).await.expect("stop timed out").unwrap();
     assert_eq!(status.error.as_deref(), Some("its shim was killed"));
     assert!(node.cgroups().is_empty());
     node.clear().await;
 }
 
-/// Names the directory in which the process below is to act as a daemon.
+/// Environment variable with the directory for the helper daemon process.
 const DAEMON_DIR: &str = "SWARM_ENGINE_TEST_DAEMON";
 
 fn daemon_config(dir: &std::path::Path) -> EngineConfig {
@@ -111,7 +111,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
 
 #[tokio::test]
 async fn helper_daemon() {
-    // Only a part in the next test; alone it has nothing to do.
+    // Helper process for the next test. Returns immediately when run directly.
     let Some(dir) = std::env::var_os(DAEMON_DIR).map(std::path::PathBuf::from) else { return };
     let Some(node) = node().await else { return };
     let engine = Engine::open(daemon_config(&dir)).await.unwrap();
@@ -133,9 +133,9 @@ async fn container_outlives_killed_daemon() {
     std::fs::rename(node.dir().join("layer"), dir.join("layer")).unwrap();
     std::fs::write(dir.join("cgroup"), &node.config.cgroup_parent).unwrap();
     let mut daemon = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "adoption::a_daemon_that_waits_to_be_killed"])
+        .args(["--exact", "restore::helper_daemon"])
         .env(DAEMON_DIR, &dir)
-        // What it makes for itself, nobody else removes when it is killed.
+        // The killed helper cannot clean up its temporary files.
         .env("TMPDIR", &dir)
         .stdout(std::process::Stdio::null())
         .spawn()
@@ -149,7 +149,7 @@ async fn container_outlives_killed_daemon() {
     .await;
     daemon.kill().unwrap();
     daemon.wait().unwrap();
-    ready.expect("the daemon runs a container in time");
+    ready.expect("daemon should start a container before the deadline");
     let id = std::fs::read_to_string(dir.join("ready")).unwrap();
     node.config = daemon_config(&dir);
     node.reopen().await;
@@ -187,7 +187,7 @@ async fn unreadable_record_does_not_affect_container() {
     let record = node.config.root.join("containers").join(&container.id).join("record.json");
     let backup = node.dir().join("aside");
     std::fs::rename(&record, &backup).unwrap();
-    // The kernel fails to read it, as it does from a bad disk.
+    // Force a read error, as a failing disk would.
     std::fs::create_dir(&record).unwrap();
     let error = Engine::open(node.config.clone()).await.err().unwrap().to_string();
     assert!(error.starts_with(&format!("read {}: ", record.display())), "{error}");

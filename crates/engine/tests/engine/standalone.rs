@@ -1,4 +1,4 @@
-//! Containers of users: started again and again, with streams for those who attach themselves.
+//! Tests for standalone containers: restarts and attached streams.
 
 use std::future::ready;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub fn standalone_sh(script: &str) -> ContainerSpec {
     ContainerSpec { owner: Owner::User, ..sh(script) }
 }
 
-/// Names how many containers that end at once are run. Many more than by default find rare losses.
+/// Environment variable with the number of short-lived containers to run. Higher values detect rare output loss.
 const RUNS: &str = "SWARM_ENGINE_TEST_RUNS";
 
 impl Node {
@@ -25,10 +25,11 @@ impl Node {
     }
 }
 
-/// Reads all that a container writes.
+/// Reads a container's stdout and stderr until EOF.
 async fn read_all(mut output: Output) -> (String, String) {
     let (mut out, mut errors) = (Vec::new(), Vec::new());
-    while let Some((stream, bytes)) = timeout(DEADLINE, output.next()).await.expect("comes in time")
+    while let Some((stream, bytes)) =
+        timeout(DEADLINE, output.next()).await.expect("timed out waiting for output")
     {
         let buffer = if stream == LogStream::Stderr { &mut errors } else { &mut out };
         buffer.extend_from_slice(&bytes);
@@ -37,7 +38,7 @@ async fn read_all(mut output: Output) -> (String, String) {
 }
 
 async fn started(attachment: Attachment) -> (Output, SessionInput) {
-    timeout(DEADLINE, attachment.started()).await.expect("starts in time").unwrap()
+    timeout(DEADLINE, attachment.started()).await.expect("timed out waiting for start").unwrap()
 }
 
 #[tokio::test]
@@ -46,12 +47,12 @@ async fn attach_before_start_receives_all_output() {
     let runs = std::env::var(RUNS).map_or(10, |runs| runs.parse().unwrap());
     for number in 0..runs {
         for tty in [false, true] {
-            let script = format!("echo word {number}; echo wrong {number} >&2");
+            let script = format!("echo out {number}; echo err {number} >&2");
             let container = node.create(ContainerSpec { tty, ..standalone_sh(&script) }).await;
             let attachment = node.attach(&container).await;
             node.engine.start(&container.id).await.unwrap();
             let received = read_all(started(attachment).await.0).await;
-            let (stdout, stderr) = (format!("word {number}"), format!("wrong {number}"));
+            let (stdout, stderr) = (format!("out {number}"), format!("err {number}"));
             if tty {
                 assert_eq!(received, (format!("{stdout}\r\n{stderr}\r\n"), String::new()));
             } else {
@@ -85,7 +86,7 @@ async fn slow_reader_loses_no_output_and_does_not_block() {
     let attachment = node.attach(&container).await;
     node.engine.start(&container.id).await.unwrap();
     let (output, _input) = started(attachment).await;
-    // It ends although nobody has read anything.
+    // The container exits even though its output has not been read.
     assert_eq!(node.wait(&container).await.code, 0);
     let received = read_all(output).await.0;
     assert!(received.lines().count() == 1_000_000 && received.ends_with("\n1000000\n"));
@@ -124,7 +125,11 @@ async fn restart_keeps_files_and_applies_start_options() {
     let container = node.create(standalone_sh(script)).await;
     node.reopen().await;
     let state = node.engine.inspect(&container.id).unwrap();
-    assert_eq!((state.phase, state.pid), (Phase::Created, None), "it was not started yet");
+    assert_eq!(
+        (state.phase, state.pid),
+        (Phase::Created, None),
+        "container should not be started yet"
+    );
     for run in 1..=2 {
         let next = node.engine.wait_for(&container.id, Condition::NextExit).unwrap();
         let hosts = vec![("192.0.2.7".parse().unwrap(), format!("other{run}"))];
@@ -134,7 +139,7 @@ async fn restart_keeps_files_and_applies_start_options() {
         assert_eq!(timeout(DEADLINE, next).await.unwrap().code, 4);
     }
     let canceled = node.engine.set_up_with(&container.id, StartOptions::default(), ready(false));
-    assert!(canceled.await.unwrap_err().to_string().contains("called off"));
+    assert!(canceled.await.unwrap_err().to_string().contains("setup canceled"));
     let output = node.output(&container).await;
     assert_eq!(output, "run\n192.0.2.7\tother1\nrun\nrun\n192.0.2.7\tother2\n");
     let removed = node.engine.wait_for(&container.id, Condition::Removed).unwrap();
@@ -193,7 +198,7 @@ async fn pauses_updates_and_renames_running_container() {
     assert_eq!(node.engine.inspect("other").unwrap().id, container.id);
     assert!(node.engine.inspect(&container.name).is_err());
     node.engine.pause("other").await.unwrap();
-    // A suspended container can be ended like any other.
+    // A paused container can be stopped.
     let status = node.engine.stop("other", None, Some(Duration::ZERO)).await.unwrap();
     assert_eq!(status.code, 137);
     node.clear().await;

@@ -1,4 +1,4 @@
-//! Volumes, binds, secrets, and what a node looks like afterwards.
+//! Tests for volumes, bind mounts, secrets and cleanup.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ fn volume(name: &str, target: &str) -> Mount {
     Mount { target: target.into(), kind }
 }
 
-/// The volume `name` with options such as `type=tmpfs`.
+/// Returns a mount of the volume `name` with driver options such as `type=tmpfs`.
 fn volume_with_options(name: &str, options: &[(&str, &str)]) -> Mount {
     let mut mount = volume(name, "/data");
     if let MountKind::Volume { options: map, .. } = &mut mount.kind {
@@ -38,7 +38,7 @@ async fn volume_can_bind_host_directory() {
     };
     let script = "cat /data/file; touch /data/new 2>/dev/null && echo wrote; true";
     assert_eq!(node.run_to_exit(spec(script, "bind,ro")).await.1, "shared\n");
-    // The options of a volume that holds nothing itself may change.
+    // The options of a volume without local data can change.
     assert_eq!(node.run_to_exit(spec(script, "bind")).await.1, "shared\nwrote\n");
     node.clear().await;
     node.engine.volumes().remove("shared").await.unwrap();
@@ -54,7 +54,7 @@ async fn volume_filesystem_is_mounted_while_in_use() {
     };
     let script = "stat -c %u /data; grep -c size=1024k /proc/mounts; echo kept > /data/file";
     assert_eq!(node.run_to_exit(spec(script, "tmpfs")).await.1, "33\n1\n");
-    // Two containers have one and the same.
+    // Both containers share the same filesystem.
     assert_eq!(node.run_to_exit(spec("cat /data/file", "tmpfs")).await.1, "kept\n");
     let mountpoint = node.engine.volumes().get("fast").await.unwrap().mountpoint;
     let is_mounted = || {
@@ -67,7 +67,7 @@ async fn volume_filesystem_is_mounted_while_in_use() {
     let error = node.engine.create_on(spec("true", "nosuchfs"), node.rootfs()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "cannot mount volume fast: the kernel of this node knows no file system nosuchfs"
+        "cannot mount volume fast: filesystem type nosuchfs is not supported by this node's kernel"
     );
     node.engine.volumes().remove("fast").await.unwrap();
 }
@@ -79,7 +79,7 @@ async fn rejects_options_for_volume_with_local_data() {
     node.run_to_exit(spec(volume("mine", "/data"))).await;
     let other = volume_with_options("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
     let error = node.engine.create_on(spec(other), node.rootfs()).await.unwrap_err();
-    assert!(error.to_string().contains("exists on this node with content of its own"), "{error}");
+    assert!(error.to_string().contains("already exists on this node with local data"), "{error}");
     node.clear().await;
     node.engine.volumes().remove("mine").await.unwrap();
 }
@@ -128,7 +128,7 @@ async fn bind_mount_masks_hidden_paths() {
     let dir = tempfile::tempdir().unwrap();
     let hidden = ["own", "file"].map(|name| dir.path().join(name));
     std::fs::create_dir(&hidden[0]).unwrap();
-    std::fs::write(hidden[0].join("inner"), "asked for\n").unwrap();
+    std::fs::write(hidden[0].join("inner"), "visible\n").unwrap();
     std::fs::write(&hidden[1], "hidden\n").unwrap();
     let bind = |source: &std::path::Path, target: &str| Mount {
         target: target.into(),
@@ -143,7 +143,7 @@ async fn bind_mount_masks_hidden_paths() {
     let script = "ls /bound /bound/own; cat /bound/file /inner; \
                 touch /bound/own/x 2>/dev/null && echo wrote; true";
     let spec = ContainerSpec { mounts, hidden: hidden.to_vec(), ..sh(script) };
-    assert_eq!(node.run_to_exit(spec).await.1, "/bound:\nfile\nown\n\n/bound/own:\nasked for\n");
+    assert_eq!(node.run_to_exit(spec).await.1, "/bound:\nfile\nown\n\n/bound/own:\nvisible\n");
     node.clear().await;
 }
 
@@ -192,7 +192,7 @@ async fn remove_cleans_up_all_resources() {
     let container = node.run(spec).await;
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-    assert!(!mountinfo.contains(node.config.root.to_str().unwrap()), "a mount reached the host");
+    assert!(!mountinfo.contains(node.config.root.to_str().unwrap()), "mount leaked to the host");
     node.clear().await;
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     assert!(node.cgroups().is_empty());
@@ -215,13 +215,13 @@ async fn removes_volumes_of_incomplete_container_on_startup() {
     let unfinished = node.create(anonymous()).await;
     node.engine.stop(&unfinished.id, None, None).await.unwrap();
     assert_eq!(names(&node.engine).await.len(), 2);
-    // As if the daemon had been killed before it wrote the record.
+    // Simulate a daemon that was killed before writing the record.
     let dir = node.config.root.join("containers").join(&unfinished.id);
     std::fs::remove_file(dir.join("record.json")).unwrap();
     let reopened = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
     assert_eq!(names(&reopened).await, expected);
     assert!(!dir.exists());
-    // Whoever removes a container may want to keep its volumes.
+    // Volumes preserved at container removal must survive a restart.
     reopened.remove(&complete.id, swarm_engine::RemoveVolumes::Keep).await.unwrap();
     let reopened = swarm_engine::Engine::open(node.config.clone()).await.unwrap();
     assert_eq!(names(&reopened).await, expected);

@@ -1,4 +1,4 @@
-//! Containers whose users are not the host's.
+//! Tests for containers with user namespaces.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,17 +16,17 @@ use swarm_engine::{
 use crate::exec::command;
 use crate::node::{Node, node, sh};
 
-/// Ids that no other test uses.
+/// First host ID of a range that no other test uses.
 const BASE_ID: u32 = 0x4300_0000;
 
-/// A network that belongs to a user namespace of its own, for as long as its process lives.
+/// A network namespace owned by a new user namespace. Both exist as long as the child process runs.
 pub struct Network(Child);
 
 impl Network {
     pub fn new() -> Self {
         let mut command = Command::new("/bin/busybox");
         command.args(["sleep", "1000"]);
-        // SAFETY: one system call, which allocates nothing.
+        // SAFETY: the closure performs a single system call and does not allocate.
         unsafe {
             command.pre_exec(|| match libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) {
                 0 => Ok(()),
@@ -41,7 +41,7 @@ impl Network {
         network
     }
 
-    /// The container with users of its own.
+    /// Configures `spec` to use the user and network namespaces.
     pub fn with_userns(&self, spec: ContainerSpec) -> ContainerSpec {
         let path = format!("/proc/{}/ns/net", self.0.id());
         let network = NetworkMode::Namespace(path.into());
@@ -80,7 +80,7 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
     let network = Network::new();
     let script = "id -u; stat -c %u:%g / /data /etc /etc/hosts /dev /dev/shm /new/deep /tmp; \
                 touch /data/x /dev/x && echo >> /etc/hosts && chmod 700 /data && \
-                echo said > /dev/stdout; sleep 1000";
+                echo done > /dev/stdout; sleep 1000";
     let mounts = vec![Mount {
         target: "/tmp".into(),
         kind: MountKind::Tmpfs { size: None, mode: None, options: Vec::new() },
@@ -88,8 +88,8 @@ async fn container_root_owns_image_but_is_unprivileged_on_host() {
     let workdir = Some("/new/deep".to_owned());
     let container =
         node.run(network.with_userns(ContainerSpec { mounts, workdir, ..sh(script) })).await;
-    node.wait_for_output(&container, "said").await;
-    let expected = "0\n0:0\n33:34\n0:0\n0:0\n0:0\n0:0\n0:0\n0:0\nsaid\n";
+    node.wait_for_output(&container, "done").await;
+    let expected = "0\n0:0\n33:34\n0:0\n0:0\n0:0\n0:0\n0:0\n0:0\ndone\n";
     assert_eq!(node.output(&container).await, expected);
     let pid = node.engine.inspect(&container.id).unwrap().pid.unwrap();
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), BASE_ID);
@@ -106,10 +106,10 @@ async fn exec_tty_is_owned_by_exec_user() {
     let container = node.run(network.with_userns(sh("sleep 1000"))).await;
     let streams = Streams { terminal: Some(TerminalSize::default()), ..Streams::default() };
     for (user, owner) in [("root", "0:5"), ("web", "33:5")] {
-        let script = "stat -c %u:%g $(tty); echo said > $(tty)";
+        let script = "stat -c %u:%g $(tty); echo done > $(tty)";
         let command = command(script, Some(user));
         let (code, output, _) = node.session(&container, command, streams).await;
-        assert_eq!((code, output), (0, format!("{owner}\r\nsaid\r\n")));
+        assert_eq!((code, output), (0, format!("{owner}\r\ndone\r\n")));
     }
     node.clear().await;
 }
@@ -131,8 +131,8 @@ async fn exec_and_init_share_user_namespace() {
         String::from_utf8_lossy(&result.output).into_owned()
     };
     assert!(run("id", None).await.starts_with("uid=33(web) gid=34"));
-    let script = "touch /etc/new && stat -c %u:%g /etc/new && echo said > /dev/stdout";
-    assert_eq!(run(script, Some("root")).await, "0:0\nsaid\n");
+    let script = "touch /etc/new && stat -c %u:%g /etc/new && echo done > /dev/stdout";
+    assert_eq!(run(script, Some("root")).await, "0:0\ndone\n");
     assert!(run("cat /proc/self/uid_map", None).await.contains(&BASE_ID.to_string()));
     node.clear().await;
 }
@@ -141,7 +141,7 @@ async fn exec_and_init_share_user_namespace() {
 async fn volume_is_shared_with_and_without_userns() {
     let Some(node) = node().await else { return };
     let network = Network::new();
-    // One volume in another, and a place that is missing there.
+    // Nested volumes, with a missing mount point.
     let mounts = vec![volume("v", "/data"), volume("w", "/data/in/side")];
     let spec = |script: &str| ContainerSpec { mounts: mounts.clone(), ..sh(script) };
     let script = "stat -c %u:%g /data /data/sub /data/sub/file /data/in /data/in/side; \
@@ -193,7 +193,7 @@ async fn reports_unmapped_file_owner() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let mut rootfs = node.rootfs();
-    // A layer above has the file that counts.
+    // The file in the upper layer takes precedence.
     let layer = node.dir().join("more");
     fs::create_dir_all(layer.join("data/sub")).unwrap();
     fs::write(layer.join("data/sub/file"), "").unwrap();
@@ -208,8 +208,8 @@ async fn reports_unmapped_file_owner() {
         let error = result.unwrap_err();
         assert!(matches!(error, EngineError::Shim { .. }), "{error:?}");
         let expected = format!(
-            "the image's /{path} belongs to {owner}, and a container with users of its own has \
-             only 0 to 65535: use --userns host"
+            "/{path} in the image is owned by {owner}, but the user namespace only maps IDs 0 \
+             to 65535: use --userns host"
         );
         assert!(error.to_string().ends_with(&expected), "{error}");
         chown(layer.join(path), Some(0), Some(0)).unwrap();
@@ -218,7 +218,7 @@ async fn reports_unmapped_file_owner() {
     let result =
         node.engine.create_on(network.with_userns(spec_for("1000830000")), node.rootfs()).await;
     let error = result.unwrap_err().to_string();
-    assert!(error.contains("user 1000830000:0 needs the id 1000830000, and"), "{error}");
+    assert!(error.contains("user 1000830000:0 requires ID 1000830000, but"), "{error}");
     chown(layer.join("data/sub/file"), Some(70_000), None).unwrap();
     let container = node.engine.create_on(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
@@ -228,7 +228,7 @@ async fn reports_unmapped_file_owner() {
     node.engine.volumes().remove("v").await.unwrap();
 }
 
-/// A folder with a file system of its own, until it is dropped.
+/// A ramfs mount, unmounted on drop.
 struct Ramfs(tempfile::TempDir);
 
 impl Ramfs {
@@ -246,7 +246,7 @@ impl Drop for Ramfs {
     }
 }
 
-/// Nothing of it may remain that keeps it from being made with the host's users.
+/// Asserts that creation fails with `reason`, and that a retry without a user namespace succeeds.
 async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
     let name = "same".to_owned();
     let spec = ContainerSpec { name, ..spec };
@@ -263,9 +263,9 @@ async fn reports_why_userns_is_unavailable() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };
-    assert_rejected(&node, on_host, "its network is the host's").await;
-    // The ids of ramfs cannot be mapped. Those of overlay can on newer kernels.
+    assert_rejected(&node, on_host, "container uses the host network").await;
+    // ramfs does not support ID-mapped mounts, whereas overlayfs does on newer kernels.
     let ramfs = Ramfs::mount();
     let bound = ContainerSpec { mounts: vec![bind(ramfs.0.path(), "/bound")], ..sh("true") };
-    assert_rejected(&node, network.with_userns(bound), "cannot map ids").await;
+    assert_rejected(&node, network.with_userns(bound), "does not support ID-mapped mounts").await;
 }

@@ -1,5 +1,5 @@
-//! Labs on the real kernel, with a stand-in for `swarmd` that starts a child of its own, as the
-//! real one starts shims, and waits.
+//! Lab tests against the real kernel. They use a fake `swarmd` that spawns a child process, like the real daemon spawns
+//! shims, and then sleeps.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,11 +13,11 @@ use crate::record::Role;
 
 const PORT: u16 = 7000;
 
-/// Long enough for a busy machine to connect, short enough to wait for a connection that must fail.
+/// Connect timeout. Must tolerate a loaded machine while keeping expected failures fast.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs as `swarmd --state-dir S … --cgroup-parent P --marker`. Its child is in namespaces and, on
-/// v1, in cgroups of its own, as a container is.
+/// Fake daemon, invoked as `swarmd --state-dir S … --cgroup-parent P --marker`. Like a container, its child runs in
+/// separate namespaces and, on cgroup v1, separate cgroups.
 const FAKE_SWARMD: &str = r#"#!/bin/sh
 unshare --net --mount sleep 1000 &
 for hierarchy in memory pids; do
@@ -29,7 +29,7 @@ echo "$@"
 exec sleep 1001
 "#;
 
-/// A root folder and a stand-in daemon; removes every lab in it however the test ends.
+/// Temporary lab root with a fake daemon. Removes all labs on drop.
 struct Fixture {
     dir: tempfile::TempDir,
     labs: Labs,
@@ -43,10 +43,10 @@ impl Drop for Fixture {
     }
 }
 
-/// `None`, with the reason printed, where labs cannot be made.
+/// Creates the fixture, or prints the reason and returns `None` if labs are not supported.
 fn fixture() -> Option<Fixture> {
     if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: a lab needs root");
+        eprintln!("skipped: labs require root");
         return None;
     }
     let missing = ["ip", "nft", "nsenter", "unshare"]
@@ -88,7 +88,7 @@ impl Lab {
         }
     }
 
-    /// The pid of the daemon's child; the daemon may not have written it yet.
+    /// Returns the PID of the daemon's child, waiting for the PID file if necessary.
     fn child(&self, host: &str) -> i32 {
         let path = self.layout.state(host).join("child");
         let mut pid = None;
@@ -104,7 +104,7 @@ impl Lab {
         self.in_network(host, || TcpListener::bind((address, PORT)).unwrap()).unwrap()
     }
 
-    /// Addresses are resolved anew after a heal, which may take a second.
+    /// Retries until `to` is reachable. Address resolution can take a second after a link is restored.
     fn eventually_reaches(&self, from: &str, to: &str) -> bool {
         crate::process::wait_until(Duration::from_secs(20), || self.reaches(from, to))
     }
@@ -119,7 +119,7 @@ impl Lab {
         TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok()
     }
 
-    /// Everything on the machine that bears the lab's names.
+    /// Returns all resources on the machine that belong to the lab.
     fn leftovers(&self) -> Vec<String> {
         let link = Path::new("/sys/class/net").join(self.layout.machine_link());
         let cgroups = ["", "unified", "systemd", "pids", "memory"]
@@ -153,7 +153,7 @@ fn starts_all_daemons_and_cleans_up() {
         "--host unix:///run/swarmd/swarmd.sock --hostname m2 --cgroup-parent swarm-lab/".to_owned(),
         "/m2 --marker".to_owned(),
     ] {
-        assert!(log.contains(&part), "{part:?} is not in {log}");
+        assert!(log.contains(&part), "{part:?} not found in {log}");
     }
 
     lab.down(&|_| ()).unwrap();
@@ -183,13 +183,19 @@ fn host_has_private_hostname_run_dir_and_resolver() {
         String::from_utf8(output.stdout).unwrap()
     });
     assert_eq!(run(&["sh", "-c", "echo $SWARM_HOST"]), "unix:///run/swarmd/swarmd.sock\n");
-    assert!(!run(&["cat", "/proc/self/mountinfo"]).contains(" nsfs "), "pins of other hosts");
+    assert!(
+        !run(&["cat", "/proc/self/mountinfo"]).contains(" nsfs "),
+        "namespace pins of other hosts should be unmounted"
+    );
 
     run(&["touch", "/run/swarmd/swarmd.sock"]);
     let url = lab.env("m1").unwrap();
     assert!(Path::new(url.strip_prefix("unix://").unwrap()).exists(), "{url}");
     let error = lab.exec("m9", &["true"]).unwrap_err().to_string();
-    assert!(error.contains("no host \"m9\" (its hosts: m1, w1)"), "{error}");
+    assert!(
+        error.contains("host \"m9\" not found in lab \"inside\" (available hosts: m1, w1)"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -204,13 +210,13 @@ fn restart_preserves_mounts_and_child_processes() {
 
     lab.kill("m1").unwrap();
     assert_eq!(lab.state("m1"), HostState::Stopped);
-    assert!(is_alive(child), "kill must not touch what the daemon started");
+    assert!(is_alive(child), "child should survive killing the daemon");
     let second = lab.start("m1").unwrap();
     assert_ne!(second, first);
     assert_eq!(namespaces(second), before);
     let table = fs::read_to_string(format!("/proc/{second}/mountinfo")).unwrap();
     assert!(table.contains("kept"), "{table}");
-    assert_eq!(lab.start("m1").unwrap(), second, "a running daemon is left alone");
+    assert_eq!(lab.start("m1").unwrap(), second, "running daemon should not be restarted");
 
     lab.stop("m1").unwrap();
     assert!(!is_alive(second) && is_alive(child));
@@ -255,9 +261,9 @@ fn partition_isolates_groups_but_not_machine() {
     assert!(lab.eventually_reaches("m1", "m3") && lab.eventually_reaches("m3", "w1"));
 
     let error = lab.partition(&[names(&["m1"]), names(&["m1"])]).unwrap_err().to_string();
-    assert_eq!(error, "host m1 is in the partition twice");
+    assert_eq!(error, "host m1 is listed more than once in the partition");
     let error = lab.partition(&[]).unwrap_err().to_string();
-    assert_eq!(error, "a partition needs at least two groups of hosts");
+    assert_eq!(error, "a partition requires at least two groups of hosts");
 }
 
 #[test]
@@ -300,7 +306,7 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
     let _listener = lab.listen("w1");
     assert!(lab.reaches("m1", "w1"));
     let hosts = lab.exec("m1", &["getent", "hosts", "w1"]).unwrap();
-    assert!(hosts.status.success(), "m1 does not know the new host's name");
+    assert!(hosts.status.success(), "m1 should resolve the new host");
     let error = fixture.labs.create(&fixture.options("same", 1, 1), &|_| ()).unwrap_err();
     assert!(error.to_string().contains("already has 2 managers"), "{error}");
 }
@@ -309,7 +315,7 @@ fn concurrent_create_is_idempotent_and_can_add_hosts() {
 fn up_recovers_after_reboot() {
     let Some(fixture) = fixture() else { return };
     let lab = fixture.up("phoenix", 1, 1);
-    // What a reboot leaves: files and nothing else.
+    // Simulate a reboot, which preserves only the files.
     crate::process::kill_matching(
         &crate::process::ProcessFilter::new(&lab.layout.cgroup(), &[]),
         Duration::from_secs(20),
@@ -318,7 +324,7 @@ fn up_recovers_after_reboot() {
     assert!(mounts::unmount_under(lab.dir()).unwrap().is_empty());
     assert!(lab.status().unwrap().iter().all(|s| s.state == HostState::Down && s.cut));
     let error = lab.start("m1").unwrap_err().to_string();
-    assert_eq!(error, "host m1 of lab \"phoenix\" is not up: bring the lab up again");
+    assert_eq!(error, "host m1 in lab \"phoenix\" is down: start the lab again");
 
     lab.up(&|_| ()).unwrap();
     let _listener = lab.listen("w1");
@@ -353,7 +359,7 @@ fn startup_failure_includes_log_tail() {
         .unwrap();
     let lab = fixture.up("dies", 1, 0);
     let error = lab.wait_ready("m1", Duration::from_secs(20)).unwrap_err().to_string();
-    assert!(error.starts_with("swarmd of host m1 is not running"), "{error}");
+    assert!(error.starts_with("swarmd on host m1 is not running"), "{error}");
     assert!(error.ends_with("no such flag"), "{error}");
 }
 
@@ -363,12 +369,15 @@ fn rejects_invalid_options_without_side_effects() {
     let mut options = fixture.options("never", 1, 0);
     options.swarmd = "/nowhere/swarmd".into();
     let error = fixture.labs.create(&options, &|_| ()).unwrap_err().to_string();
-    assert_eq!(error, "/nowhere/swarmd is not the absolute path of an executable swarmd");
+    assert_eq!(
+        error,
+        "invalid swarmd path /nowhere/swarmd: expected an absolute path to an executable"
+    );
     let error =
         fixture.labs.create(&fixture.options("none", 0, 0), &|_| ()).unwrap_err().to_string();
-    assert_eq!(error, "a lab needs at least one host");
+    assert_eq!(error, "a lab requires at least one host");
     let deep = Labs::with_root(&fixture.dir.path().join("x".repeat(90)));
     let error = deep.create(&fixture.options("deep", 1, 0), &|_| ()).unwrap_err().to_string();
-    assert!(error.contains("at most 107 work"), "{error}");
+    assert!(error.contains("maximum 107"), "{error}");
     assert!(fixture.labs.list().unwrap().is_empty());
 }

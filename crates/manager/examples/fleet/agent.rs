@@ -1,4 +1,4 @@
-//! An agent that runs nothing: it says of each task that it runs as soon as it hears of it.
+//! Simulated agent that reports every assigned task as running without starting it.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-/// Before an agent registers anew.
+/// Delay before the agent registers again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Statuses are gathered for so long, as real agents do.
+/// Delay for batching status updates, as in the real agent.
 const STATUS_BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves until cancelled.
+/// Runs the agent until canceled.
 pub async fn run(dispatcher: Dispatcher, node_id: String, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         if let Some(Err(status)) = cancel.run_until_cancelled(serve(&dispatcher, &node_id)).await
             && !cancel.is_cancelled()
         {
-            println!("{node_id} begins anew: {}", status.message());
+            println!("{node_id} is reconnecting: {}", status.message());
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -40,7 +40,7 @@ fn node_request<T>(node_id: &str, message: T) -> Request<T> {
 }
 
 async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
-    let closed = || Status::unavailable("the session has ended");
+    let closed = || Status::unavailable("session closed");
     let session = dispatcher.session(node_request(node_id, SessionRequest::default())).await?;
     let mut session = session.into_inner();
     let session_id = session.next().await.ok_or_else(closed)??.session_id;
@@ -67,7 +67,7 @@ async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
     }
 }
 
-/// What there is to say to a message.
+/// Queues a running status for each newly assigned task in the message.
 fn queue_updates(message: AssignmentsMessage, updates: &mut Vec<TaskStatusUpdate>) {
     let items = message.changes.into_iter().filter_map(|change| change.assignment?.item);
     for item in items {

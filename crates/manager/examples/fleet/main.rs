@@ -1,12 +1,13 @@
-//! A simulated cluster of thousands of agents that is given millions of tasks at once: how long until all of them are
-//! assigned, and until all are reported as running, and how large the leader becomes.
+//! Scale benchmark with thousands of simulated agents and millions of tasks. Measures the time until all tasks are
+//! assigned and running, and the leader's memory usage.
 //!
-//! Real are the leader's life (passes, dispatcher and all others), Raft on three replicas in processes of their own, and
-//! their disks. Simulated are the agents: they live in the leader's process, call its dispatcher without TLS between, and
-//! run nothing. `cargo xtask bench fleet` runs it; a line per figure, with tabs between name, unit and value.
+//! The leader (reconcilers, dispatcher and all other components), the three Raft replica processes and their disks are
+//! real. The agents are simulated: they run in the leader process, call the dispatcher without TLS, and start no
+//! containers. `cargo xtask bench fleet` runs the benchmark, which prints one tab-separated line per metric: name, unit
+//! and value.
 //!
-//! `fleet FOLDER AGENTS TASKS` makes its files in FOLDER, which must not exist, and removes it.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement, run by hand")]
+//! `fleet DIR AGENTS TASKS` creates `DIR`, which must not exist, and removes it on exit.
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod agent;
 mod progress;
@@ -33,11 +34,11 @@ use tokio_util::sync::CancellationToken;
 use progress::Progress;
 
 const CLUSTER: &str = "fleet";
-/// Tasks of each service.
+/// Number of tasks per service.
 const REPLICAS: usize = 1_000;
-/// Nodes written in one transaction.
+/// Number of nodes created per transaction.
 const NODE_BATCH_SIZE: usize = 500;
-/// Services written in one.
+/// Number of services created per transaction.
 const SERVICE_BATCH_SIZE: usize = 50;
 
 fn main() -> Result<(), &'static str> {
@@ -56,11 +57,11 @@ fn main() -> Result<(), &'static str> {
                 tasks.parse().unwrap(),
             ))
         }
-        _ => Err("usage: fleet FOLDER AGENTS TASKS"),
+        _ => Err("usage: fleet DIR AGENTS TASKS"),
     }
 }
 
-/// Removed also when the measurement fails.
+/// Directory that is removed on drop, even if the benchmark fails.
 struct ScratchDir<'a>(&'a str);
 
 impl Drop for ScratchDir<'_> {
@@ -81,12 +82,12 @@ async fn measure(dir: &Path, agents: usize, tasks: usize) -> Result<(), &'static
             Ok(())
         }
         _ = state.wait_for(|state| state.services().is_none()) => {
-            Err("the leader has lost its leadership")
+            Err("the leader lost leadership")
         }
     }
 }
 
-/// Joins the agents, gives them the tasks, and tells how long it takes.
+/// Registers the agents, deploys the tasks and prints the timings.
 async fn run_workload(
     store: &Store,
     dispatcher: &Dispatcher,
@@ -111,11 +112,11 @@ async fn run_workload(
     progress.wait(tasks, |count| count.running).await;
     print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
     let (current, peak) = progress::memory();
-    print_metric("memory of the leader with the agents in it", "MiB", current);
-    print_metric("the same at its peak", "MiB", peak);
+    print_metric("leader memory including agents", "MiB", current);
+    print_metric("peak leader memory including agents", "MiB", peak);
 }
 
-/// Lives the leader's life on the replica until cancelled. It leads when this returns.
+/// Runs the leader components until canceled. Returns once the replica is the leader.
 async fn start_leader(
     replica: &Replica,
     cancel: &CancellationToken,
@@ -128,7 +129,7 @@ async fn start_leader(
         hostname: replicas::name(1),
         availability: swarm_api::NodeAvailability::Drain,
         default_addr_pool: Vec::new(),
-        // Every node has an address in the ingress network.
+        // Every node needs an address in the ingress network.
         subnet_size: 16,
         data_path_port: 0,
     };
@@ -150,7 +151,7 @@ fn node_id(number: usize) -> String {
     format!("node{number:021}")
 }
 
-/// The workers, as registration would leave them.
+/// Creates the worker nodes as if they had joined the cluster.
 async fn create_nodes(store: &Store, agents: usize) {
     let numbers: Vec<usize> = (0..agents).collect();
     for batch in numbers.chunks(NODE_BATCH_SIZE) {
@@ -181,7 +182,7 @@ fn node(number: usize) -> Node {
     }
 }
 
-/// Services with so many tasks in all, some with each commit, as when many clients make them at the same time.
+/// Creates services with `tasks` tasks in total. Several services share each commit to model concurrent clients.
 async fn deploy(store: &Store, tasks: usize) {
     let numbers: Vec<usize> = (0..tasks.div_ceil(REPLICAS)).collect();
     for batch in numbers.chunks(SERVICE_BATCH_SIZE) {
@@ -210,5 +211,5 @@ fn now() -> i64 {
     time::unix_nanos(SystemTime::now())
 }
 
-/// How long anything may take.
+/// Timeout for each benchmark phase.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -1,19 +1,19 @@
-//! How far the cluster has come, and how large this process is.
-#![expect(clippy::unwrap_used, reason = "a measurement, run by hand")]
+//! Tracks task progress and process memory usage.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use swarm_api::{Node, Task, TaskState};
 use swarm_raft_store::{Change, Store, Subscription};
 
 use crate::WAIT_TIMEOUT;
 
-/// Tasks that have come so far.
+/// Number of tasks that have reached each state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TaskCounts {
     pub assigned: usize,
     pub running: usize,
 }
 
-/// Counts along with the commits: nobody looks at millions of tasks again and again.
+/// Counts task states incrementally from commits to avoid rescanning millions of tasks.
 pub struct Progress {
     store: Store,
     commits: Subscription,
@@ -21,12 +21,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// From now on, when there are no tasks yet.
+    /// Starts tracking. The store must not contain tasks yet.
     pub fn new(store: &Store) -> Progress {
         Progress { store: store.clone(), commits: store.subscribe(), count: TaskCounts::default() }
     }
 
-    /// Until so many tasks have come as far.
+    /// Waits until the counter selected by `reached` is at least `tasks`.
     pub async fn wait(&mut self, tasks: usize, reached: impl Fn(TaskCounts) -> usize) {
         let done = async {
             while reached(self.count) < tasks {
@@ -50,7 +50,7 @@ impl Progress {
 
     fn recount(&mut self) {
         let view = self.store.view();
-        // If that is too far back already, the next look at the commits says so.
+        // If the version has already been evicted, the next read lags again and retries.
         match self.store.subscribe_after(view.version()) {
             Ok(commits) => self.commits = commits,
             Err(_) => return,
@@ -63,7 +63,7 @@ impl Progress {
     }
 }
 
-/// Until so many nodes have registered.
+/// Waits until `nodes` nodes are ready.
 pub async fn wait_for_nodes(store: &Store, nodes: usize) {
     let mut commits = store.subscribe();
     let done = async {
@@ -76,7 +76,7 @@ pub async fn wait_for_nodes(store: &Store, nodes: usize) {
     tokio::time::timeout(WAIT_TIMEOUT, done).await.unwrap();
 }
 
-/// Resident memory now and at its peak, MiB.
+/// Returns the current and peak resident memory in MiB.
 pub fn memory() -> (f64, f64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let read_mib = |key: &str| {

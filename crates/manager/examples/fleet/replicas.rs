@@ -1,5 +1,5 @@
-//! Three replicas: the leader in this process, the others in processes of their own, connected over loopback TCP.
-#![expect(clippy::unwrap_used, reason = "a measurement, run by hand")]
+//! Three replicas connected over loopback TCP: the leader in this process and the followers in child processes.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use crate::tcp::{self, Tcp};
 
-/// Killed and reaped when dropped; it ends by itself if the leader's process is killed.
+/// Follower process, killed and reaped on drop. It also exits if the leader process is killed.
 pub struct Follower(Child);
 
 impl Drop for Follower {
@@ -25,7 +25,7 @@ pub fn name(id: u64) -> String {
     format!("manager{id}")
 }
 
-/// The leader, and those that follow it.
+/// Starts the leader and its followers.
 pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
     let leader = open(1, &free_addr(), dir).await;
     leader.bootstrap(1).await.unwrap();
@@ -49,13 +49,13 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
     (leader, followers)
 }
 
-/// What a follower's process does until the leader's has ended.
+/// Runs a follower until the leader process exits.
 pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
     let id = id.parse().unwrap();
     let replica = open(id, addr, dir).await;
     replica.prepare(id).await.unwrap();
     println!("ready");
-    // Nothing is ever written to it.
+    // The parent never writes to stdin, so this blocks until the pipe closes.
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
         .await
         .unwrap()
@@ -70,7 +70,7 @@ async fn open(id: u64, addr: &str, dir: &Path) -> Replica {
     replica
 }
 
-/// An address that was free a moment ago.
+/// Returns a loopback address with a currently unused port.
 fn free_addr() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()

@@ -1,7 +1,8 @@
 //! Evicts audit events when the log is full.
 //!
-//! Events recorded by managers and events reported by workers have separate limits, so a worker never evicts a manager's event.
-//! Within each, only owners with more than an equal share lose events: the oldest ones of their most frequent action.
+//! Events recorded by managers and events reported by workers have separate limits, so a worker never evicts a manager's
+//! event. Within each limit, only owners with more than an equal share lose events, starting with the oldest events of
+//! their most frequent action.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -14,36 +15,37 @@ use super::is_failure;
 
 /// Limit for managers' events, and again for workers' events. Each takes about 5 MB of memory.
 const MAX_EVENTS: usize = 20_000;
-/// So many more go at once, so that not each page costs some of the others.
+/// Number of extra events to evict, so that not every batch triggers an eviction.
 const EVICTION_MARGIN: usize = 1024;
-/// For how long they are kept.
+/// Retention period for events.
 const MAX_AGE: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// What goes to make room for more.
+/// Events selected for eviction.
 #[derive(Default)]
 pub struct Eviction {
-    /// Ids of pages that go as a whole.
+    /// IDs of the batches to remove entirely.
     pub removed: Vec<String>,
-    /// Pages with what stays of them.
+    /// Partially evicted batches with their remaining events.
     pub trimmed: Vec<AuditBatch>,
 }
 
 /// The reporting worker, if any, the user, and whether the call failed.
 type Actor<'v> = (&'v str, &'v str, bool);
-/// A party and an action.
+/// An actor and an action.
 type ActionKey<'v> = (Actor<'v>, &'v str);
 
 fn action_key(event: &AuditEvent) -> ActionKey<'_> {
     ((&event.reported_by, &event.user, is_failure(event)), &event.action)
 }
 
-/// Returns the owner that a party's events count against. A worker could invent users, so all of its events count together.
+/// Returns the owner that an actor's events are charged to. A worker could forge user names, so all of its events share
+/// one owner.
 fn owner(actor: Actor<'_>) -> Actor<'_> {
     if actor.0.is_empty() { actor } else { (actor.0, "", false) }
 }
 
 impl Eviction {
-    /// Selects the events to evict so that `more` fit: expired ones, and then those above their owner's share.
+    /// Selects the events to evict so that `incoming` fits: first expired events, then events above their owner's share.
     pub fn plan(view: &View, now: i64, incoming: &[AuditEvent]) -> Self {
         let oldest = now.saturating_sub(i64::try_from(MAX_AGE.as_nanos()).unwrap_or(i64::MAX));
         let oldest = id::base36(u128::try_from(oldest).unwrap_or(0), id::ID_LEN);
@@ -74,7 +76,7 @@ impl Eviction {
     }
 }
 
-/// Counts one that goes, if some of these still have to.
+/// Decrements the surplus for `key`. Returns whether the event must be evicted.
 fn consume_surplus<'v>(surplus: &mut HashMap<ActionKey<'v>, usize>, key: &ActionKey<'v>) -> bool {
     let Some(remaining) = surplus.get_mut(key) else { return false };
     *remaining -= 1;
@@ -84,7 +86,7 @@ fn consume_surplus<'v>(surplus: &mut HashMap<ActionKey<'v>, usize>, key: &Action
     true
 }
 
-/// Returns how many events of each kind to evict so that `more` fit, among either the workers' or the managers' events.
+/// Returns the number of events to evict per key so that `incoming` fits, for either worker or manager events.
 fn surplus<'v>(
     batches: &[&'v AuditBatch],
     incoming: &[AuditEvent],
@@ -158,7 +160,7 @@ mod tests {
         write(store, &clock, events, 0).await.unwrap();
     }
 
-    /// How many deeds each page has.
+    /// Returns the number of events in each batch.
     fn batch_sizes(store: &Store) -> Vec<usize> {
         store.view().all::<AuditBatch>().map(|batch| batch.events.len()).collect()
     }
@@ -172,9 +174,13 @@ mod tests {
         assert_eq!(batch_sizes(&store).len(), 2);
         write_at(&store, 1051 * DAY, &many[..1]).await;
         let remaining = MAX_EVENTS / 2 - EVICTION_MARGIN - 1;
-        assert_eq!(batch_sizes(&store), [remaining, MAX_EVENTS / 2, 1], "the oldest made room");
+        assert_eq!(
+            batch_sizes(&store),
+            [remaining, MAX_EVENTS / 2, 1],
+            "oldest events should be evicted"
+        );
         write_at(&store, 1145 * DAY, &many[..1]).await;
-        assert_eq!(batch_sizes(&store), [1], "the others were too old");
+        assert_eq!(batch_sizes(&store), [1], "expired events should be evicted");
     }
 
     #[tokio::test]
@@ -196,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn evicts_from_largest_owner_first() {
         let denied = |number| new_event("", "eve", number, "403");
-        // A node could invent users.
+        // A node could forge user names.
         let spoofed = |number: usize| new_event("w2", &number.to_string(), number, "done");
         let floods: [&dyn Fn(usize) -> AuditEvent; 2] = [&denied, &spoofed];
         for flood in floods {
@@ -208,7 +214,7 @@ mod tests {
                 write_at(&store, 2 + round, &many).await;
             }
             assert_eq!(store.view().all::<AuditBatch>().next().unwrap().events, first);
-            // One of the first two events counts against the other limit.
+            // One of the first two events is charged to the other limit.
             assert_eq!(batch_sizes(&store).iter().sum::<usize>(), MAX_EVENTS - EVICTION_MARGIN + 1);
         }
     }

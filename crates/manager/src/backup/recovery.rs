@@ -1,8 +1,8 @@
-//! Recovers a cluster while no manager runs, from the folder of a manager's store or from a snapshot. One node becomes the
-//! only manager, and the other managers become workers; the rest of the state is kept.
+//! Offline disaster recovery from a manager's state directory or a snapshot. One node becomes the only manager and the
+//! other managers become workers; all other state is preserved.
 //!
-//! Offline and blocking. Certificates may have expired, so a new one is issued with the root's key, which is part of the
-//! state. Other files of the node are written by the node.
+//! All operations are blocking. Because certificates may have expired, a new certificate is issued with the root CA key
+//! stored in the state. The node writes its remaining files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,48 +27,48 @@ use crate::identity::ca::{new_node, sign, trusted_roots};
 use crate::raft::join::{RAFT_DIR, new_raft_id};
 use crate::raft::membership::apply_role;
 
-/// Why a cluster cannot be recovered.
+/// Error returned when cluster recovery fails.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The folder cannot be read or written.
+    /// Reading or writing the state directory failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The snapshot cannot be read.
+    /// Reading the snapshot failed.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// The state contains no complete cluster.
-    #[error("it holds no cluster: {0}")]
+    /// The state does not contain a complete cluster.
+    #[error("state does not contain a cluster: {0}")]
     Empty(&'static str),
-    /// The new manager cannot be made.
+    /// Installing the new manager failed.
     #[error(transparent)]
     Install(#[from] ApiError),
-    /// The new manager's identity cannot be made.
+    /// Creating the new manager's identity failed.
     #[error(transparent)]
     Identity(#[from] CaError),
 }
 
-/// The state of a cluster as it was found.
+/// Cluster state loaded for recovery.
 #[derive(Debug, Clone)]
 pub struct RecoveredState {
-    /// The whole state.
+    /// Complete store contents.
     pub view: View,
-    /// Term of the last change.
+    /// Raft term of the last entry.
     pub term: u64,
-    /// From a manager's folder: index up to which changes are known to be committed.
+    /// Highest index known to be committed. Only set when loaded from a state directory.
     pub committed: Option<u64>,
-    /// From a snapshot: time at which it was saved.
+    /// Snapshot creation time in Unix nanoseconds. Only set when loaded from a snapshot.
     pub saved_at_ns: Option<i64>,
-    /// The managers as they were.
+    /// Raft members before recovery.
     pub members: Vec<Member>,
-    /// From a manager's folder: the node that it belongs to.
+    /// ID of the node that owns the state directory. Not set for snapshots.
     pub node_id: Option<String>,
     // Higher than any known term.
     next_term: u64,
 }
 
 impl RecoveredState {
-    /// Reads the folder of a manager that does not run. The database may repair itself, so pass a copy if the folder must
-    /// not change.
+    /// Loads the state directory of a stopped manager. Opening the database may repair it, so pass a copy if the
+    /// directory must not be modified.
     pub fn from_dir(dir: &Path, data_keys: &DataKeys) -> Result<Self, RecoveryError> {
         let replica = OfflineReplica::read(&dir.join(RAFT_DIR), data_keys)?;
         Self {
@@ -94,35 +94,36 @@ impl RecoveredState {
             saved_at_ns: Some(metadata.saved_at_ns),
             members: metadata.members,
             node_id: None,
-            // Later terms are not known. That does no harm, because the new group has another Raft id.
+            // Later terms are unknown. This is safe because the new group uses a different Raft ID.
             next_term: metadata.term + 1,
         }
         .validated()
     }
 
     fn validated(self) -> Result<Self, RecoveryError> {
-        let cluster = self.view.cluster().ok_or(RecoveryError::Empty("no cluster was made yet"))?;
+        let cluster =
+            self.view.cluster().ok_or(RecoveryError::Empty("the cluster was not initialized"))?;
         let root = cluster.root_ca.as_ref().filter(|root| !root.key_pem.is_empty());
-        root.ok_or(RecoveryError::Empty("the key of its root is missing"))?;
+        root.ok_or(RecoveryError::Empty("the root CA key is missing"))?;
         Ok(self)
     }
 
-    /// Index of the last change.
+    /// Returns the Raft index of the last entry.
     pub fn index(&self) -> u64 {
         self.view.version()
     }
 
-    /// Id of the cluster.
+    /// Returns the cluster ID.
     pub fn cluster_id(&self) -> String {
         self.view.cluster().map(|c| c.id.clone()).unwrap_or_default()
     }
 
-    /// UDP port of the cluster's data path.
+    /// Returns the UDP data path port.
     pub fn data_path_port(&self) -> u32 {
         self.view.cluster().map_or(0, |c| c.data_path_port)
     }
 
-    /// Time of the last change in nanoseconds; 0 if it is not known.
+    /// Returns the time of the last change in Unix nanoseconds, or 0 if unknown.
     pub fn changed_at_ns(&self) -> i64 {
         fn last_updated<T: Stored>(view: &View) -> i64 {
             let times = view.all::<T>().filter_map(|o| o.meta()?.updated_at.as_ref().map(to_nanos));
@@ -141,7 +142,7 @@ impl RecoveredState {
         timestamps.into_iter().max().unwrap_or(0)
     }
 
-    /// How many objects of each kind there are, by the kind's plural.
+    /// Returns object counts keyed by the plural name of each kind.
     pub fn counts(&self) -> BTreeMap<&'static str, usize> {
         BTreeMap::from([
             ("nodes", self.view.count::<Node>()),
@@ -153,12 +154,12 @@ impl RecoveredState {
         ])
     }
 
-    /// Whether `node_id` was a node of the cluster, and can be its manager again.
+    /// Returns whether `node_id` is a cluster member that can become the new manager.
     pub fn contains_node(&self, node_id: &str) -> bool {
         self.view.get::<Node>(node_id).is_some() && !is_removed(&self.view, node_id)
     }
 
-    /// Hostname of a node, its id if it has none.
+    /// Returns the node's hostname, falling back to its ID.
     pub fn hostname(&self, node_id: &str) -> String {
         self.view.get::<Node>(node_id).map_or(node_id.to_owned(), |n| n.hostname().to_owned())
     }
@@ -167,16 +168,16 @@ impl RecoveredState {
 /// The node that becomes the only manager.
 #[derive(Debug, Clone)]
 pub struct NewManager {
-    /// A node of the cluster, or a new id.
+    /// ID of an existing node, or a new ID.
     pub node_id: String,
-    /// Hostname, which is used if the node is new.
+    /// Hostname, used only for a new node.
     pub hostname: String,
-    /// `host:port` that others reach it by.
+    /// Advertised address in `host:port` form.
     pub addr: String,
 }
 
-/// Writes the recovered store into `dir`, which must be empty, sealed under `data_keys`. It is on disk when this returns.
-/// The manager's identity is returned, not written.
+/// Durably writes the recovered store to the empty directory `dir`, encrypted with `data_keys`. Returns the manager's
+/// identity, which the caller must persist.
 pub fn restore(
     recovered: &RecoveredState,
     new_manager: &NewManager,
@@ -186,7 +187,7 @@ pub fn restore(
 ) -> Result<Identity, RecoveryError> {
     let raft_id = new_raft_id();
     let view = amend(&recovered.view, unix_nanos(now), |tx| install(tx, new_manager, raft_id))?;
-    let cluster = view.cluster().ok_or(RecoveryError::Empty("no cluster was made yet"))?;
+    let cluster = view.cluster().ok_or(RecoveryError::Empty("the cluster was not initialized"))?;
     let (key, csr) = new_csr()?;
     let pem = sign(&view, cluster, &csr, &new_manager.node_id, NodeRole::Manager, now)?;
     let roots = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
@@ -197,7 +198,7 @@ pub fn restore(
     Ok(identity)
 }
 
-/// Makes the new manager the only one. Former managers become workers, and can be promoted again.
+/// Installs `new_manager` as the only manager. Former managers are demoted and can be promoted again.
 fn install(tx: &mut Transaction, new_manager: &NewManager, raft_id: u64) -> Result<(), ApiError> {
     let nodes: Vec<Node> = tx.view().all::<Node>().cloned().collect();
     for mut node in nodes {

@@ -1,8 +1,7 @@
-//! Saves snapshots at the interval that the cluster's settings give, and deletes old ones. Any of them can recover the
-//! cluster.
+//! Periodic snapshots for disaster recovery, with configurable interval and retention.
 //!
-//! Every manager keeps its own snapshots, so that they survive the loss of other managers. Nothing is saved while nothing
-//! changes.
+//! Each manager stores its own snapshots so that they survive the loss of other managers. No snapshot is taken if the
+//! state is unchanged.
 
 use std::fs;
 use std::io::{self, Write};
@@ -19,19 +18,19 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::identity::cluster_keys::{ManagerKeys, wait_for_cluster_change};
 
-/// Default interval. With the default number, snapshots cover two days.
+/// Default snapshot interval. With the default retention, snapshots cover two days.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
-/// Default number of snapshots that are kept.
+/// Default number of snapshots to retain.
 pub const DEFAULT_RETENTION: u32 = 8;
-/// A new manager saves its first snapshot after this time, not after a whole interval.
+/// Delay before a new manager takes its first snapshot.
 const INITIAL_DELAY: Duration = Duration::from_secs(600);
-/// Longest pause between looks at the wall clock, because somebody may set it.
+/// Maximum time between wall clock checks, because the clock may be adjusted.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 const PREFIX: &str = "auto-";
 const SUFFIX: &str = ".snapshot";
 
-/// Interval and number of snapshots, by the settings or by default.
+/// Returns the snapshot interval and retention count, applying defaults.
 pub fn policy(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
     match settings {
         None => (DEFAULT_INTERVAL, DEFAULT_RETENTION),
@@ -39,7 +38,7 @@ pub fn policy(settings: Option<&AutoSnapshots>) -> (Duration, u32) {
     }
 }
 
-/// Saves the snapshots of one manager.
+/// Snapshot scheduler for one manager.
 pub struct Backup {
     pub replica: Replica,
     pub clock: Clock,
@@ -47,7 +46,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Runs until cancelled. A snapshot that cannot be written is logged and tried again.
+    /// Runs until canceled. Failed snapshots are logged and retried.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), String> {
         let mut commits = self.replica.store().subscribe();
         let started_at = self.clock.now();
@@ -57,7 +56,7 @@ impl Backup {
                     Ok(()) => continue,
                     Err(error) => {
                         let dir = self.dir.display();
-                        tracing::error!(%error, %dir, "could not save a snapshot");
+                        tracing::error!(%error, %dir, "failed to save snapshot");
                         POLL_INTERVAL
                     }
                 },
@@ -72,7 +71,7 @@ impl Backup {
         }
     }
 
-    /// Time until the next snapshot; `None` if none are to be kept.
+    /// Returns the time until the next snapshot, or `None` if snapshots are disabled.
     async fn next_delay(&self, started_at: SystemTime) -> Option<Duration> {
         let view = self.replica.store().view();
         let settings = view.cluster()?.spec.as_ref()?.auto_snapshots.as_ref();
@@ -89,7 +88,7 @@ impl Backup {
             Some(newest) => saved_at(&newest) + interval,
             None => started_at + interval.min(INITIAL_DELAY),
         };
-        // A snapshot from the future, after the clock was set back, does not delay the next one.
+        // Cap the delay in case the clock was set back and the latest snapshot has a future timestamp.
         Some(due_at.duration_since(now).unwrap_or_default().min(interval))
     }
 
@@ -103,7 +102,7 @@ impl Backup {
         let dir = self.dir.clone();
         let work = move || {
             let path = write(&dir, &view, &metadata, &key)?;
-            tracing::info!(path = %path.display(), index = view.version(), "saved a snapshot");
+            tracing::info!(path = %path.display(), index = view.version(), "saved snapshot");
             Ok(prune(&dir, keep as usize)?)
         };
         let join_error = |e| ArchiveError::Io(io::Error::other(e));
@@ -121,7 +120,7 @@ fn saved_at(file: &SnapshotFile) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
-/// The snapshots in `dir`, newest first. Blocking.
+/// Lists the snapshots in `dir`, newest first. Performs blocking I/O.
 pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -144,7 +143,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
     Ok(files)
 }
 
-/// Names sort by time.
+/// Returns the snapshot file name. Names sort chronologically.
 fn file_name(seconds: i64, index: u64) -> String {
     format!("{PREFIX}{seconds:012}-{index}{SUFFIX}")
 }
@@ -155,7 +154,7 @@ fn parse_file_name(name: &str) -> Option<(i64, u64)> {
     Some((seconds.parse().ok()?, index.parse().ok()?))
 }
 
-/// Writes a snapshot completely or not at all, readable for root only. It must not use the reserve of a full disk.
+/// Atomically writes a snapshot that only root can read. Fails instead of using the disk's reserved space.
 fn write(
     dir: &Path,
     view: &View,
@@ -166,7 +165,7 @@ fn write(
     swarm_disk::check(dir, Level::Critical).map_err(storage_full)?;
     fs::create_dir_all(dir)?;
     let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
-    // The temporary name is always the same, so the next attempt reuses what a crash has left.
+    // Use a fixed temporary name so that the next attempt reuses any file left by a crash.
     let temp_path = dir.join("newest");
     swarm_disk::write_atomic_with(&temp_path, 0o600, |file| {
         let mut file = io::BufWriter::new(file);
@@ -207,7 +206,7 @@ mod tests {
         assert_eq!(seconds(dir.path()), [300, 200, 100]);
         prune(dir.path(), 2).unwrap();
         assert_eq!(seconds(dir.path()), [300, 200]);
-        assert!(dir.path().join("mine").exists(), "what it did not make stays");
+        assert!(dir.path().join("mine").exists(), "unrelated files should not be pruned");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Clients: people and programs on other machines. The cluster's list of them says who is one: whoever is taken off it is
-//! refused by every node at once, whatever the certificate says.
+//! API clients: remote users and applications. The cluster's client list is authoritative: every node immediately
+//! rejects a removed client, even if its certificate is still valid.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,15 +13,15 @@ use crate::error::ApiError;
 use crate::feature_gate::require_support;
 use crate::identity::ca::{Signer, issuing_digest, trusted_roots};
 
-/// Every node is told of all clients.
+/// Maximum number of clients. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;
-/// Most stacks that one operator is for: a team with more works in all.
+/// Maximum number of stacks per operator. Larger teams can use an unscoped operator.
 const MAX_STACKS: usize = 32;
-/// Maximum number of image patterns of one operator.
+/// Maximum number of image patterns per operator.
 const MAX_IMAGE_PATTERNS: usize = 32;
-/// Maximum number of bytes of a pattern that an error repeats.
+/// Maximum number of pattern bytes quoted in an error.
 const MAX_QUOTED_BYTES: usize = 100;
-/// A client that is to last longer can be made anew meanwhile.
+/// Maximum certificate validity. Longer-lived clients must be recreated.
 const MAX_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 pub async fn create(
@@ -33,7 +33,8 @@ pub async fn create(
     if validity.is_zero() || validity > MAX_VALIDITY {
         let (validity, max) = (duration::format(validity), duration::format(MAX_VALIDITY));
         let message = format!(
-            "a client's certificate cannot last {validity}: want more than 0 and at most {max}"
+            "invalid client certificate validity {validity}: must be greater than 0 and at most \
+             {max}"
         );
         return Err(ApiError::Invalid(message));
     }
@@ -42,7 +43,7 @@ pub async fn create(
     let (id, now) = (context.new_id(0), context.clock.now());
     match context.write_once(|tx| add_client(tx, &id, &request, validity, now)).await? {
         Some(response) => Ok(response),
-        // The certificate is kept nowhere: whoever asks again for it gets another one for the same key.
+        // Certificates are not stored, so a retried request receives a new certificate for the same key.
         None => context.write(|tx| reissue_certificate(tx, &id, &request, validity, now)).await,
     }
 }
@@ -50,11 +51,11 @@ pub async fn create(
 fn check_stacks(request: &CreateApiClientRequest) -> Result<(), ApiError> {
     let (role, stacks) = (request.role(), &request.stacks);
     if role != ClientRole::Operator && !stacks.is_empty() {
-        let message = format!("stacks are for operators: the role {} has none", role.as_str());
+        let message = format!("stacks apply only to operators, not to the role {}", role.as_str());
         return Err(ApiError::Invalid(message));
     }
     if stacks.len() > MAX_STACKS {
-        let message = format!("{} stacks are more than the {MAX_STACKS} allowed", stacks.len());
+        let message = format!("too many stacks: {}, the limit is {MAX_STACKS}", stacks.len());
         return Err(ApiError::Invalid(message));
     }
     let invalid = |error: name::NameError| ApiError::Invalid(format!("stack: {error}"));
@@ -91,17 +92,17 @@ fn add_client(
 ) -> Result<CreateApiClientResponse, ApiError> {
     require_support(tx.view(), std::iter::once(&feature_gate::API_CLIENTS))?;
     let mut cluster = stored_cluster(tx.view())?.clone();
-    // The name of a client that has expired is free.
+    // The name of an expired client can be reused.
     cluster
         .api_clients
         .retain(|existing| existing.name != request.name || !is_expired(existing, now));
     if cluster.api_clients.iter().any(|existing| existing.name == request.name) {
-        let message = format!("there is a client {} already: remove it first", request.name);
+        let message = format!("client {} already exists: remove it first", request.name);
         return Err(ApiError::AlreadyExists(message));
     }
     if cluster.api_clients.len() >= MAX_CLIENTS {
         return Err(ApiError::Conflict(format!(
-            "the swarm has {MAX_CLIENTS} clients, as many as it may: remove some"
+            "the swarm has reached the limit of {MAX_CLIENTS} clients: remove unused clients"
         )));
     }
     let response = issue_certificate(&cluster, id, request, validity, now)?;
@@ -120,7 +121,8 @@ fn reissue_certificate(
     let mut cluster = stored_cluster(tx.view())?.clone();
     let response = issue_certificate(&cluster, id, request, validity, now)?;
     let existing = cluster.api_clients.iter_mut().find(|existing| existing.id == id);
-    let not_found = || ApiError::NotFound(format!("client {} was removed meanwhile", request.name));
+    let not_found =
+        || ApiError::NotFound(format!("client {} was removed concurrently", request.name));
     *existing.ok_or_else(not_found)? = response.client.clone().unwrap_or_default();
     tx.update(cluster)?;
     Ok(response)

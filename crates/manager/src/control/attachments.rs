@@ -1,5 +1,5 @@
-//! Guests: containers that a node's users run by themselves, in attachable networks. A node names all that it has, again whenever
-//! one comes or goes and with each new session, so an address that it does not need any more cannot stay taken.
+//! Attaches standalone containers to attachable networks. A node sends its full attachment set on every change and for
+//! each new session, so unused addresses cannot leak.
 
 use prost::Message;
 use swarm_api::object::Stored;
@@ -18,18 +18,18 @@ use crate::feature_gate::require_support;
 use crate::identity::authorize::calling_node;
 use crate::reconcile::Connector;
 
-/// Encoded bytes of a node's guests, which every manager keeps: some thousand of them.
+/// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
 /// Maximum number of attachments per node. Admission compares them pairwise.
 const MAX_ATTACHMENTS: usize = 2048;
 /// Length of a container ID, in hexadecimal digits.
 const ID_DIGITS: usize = 64;
 
-/// The service for nodes.
+/// Implementation of the attachments gRPC service, called by nodes.
 pub struct AttachmentService {
     store: Store,
     clock: Clock,
-    /// What gives guests their addresses, from the first one on. Locked while they are written down.
+    /// Address allocator, initialized on first use. Locked for the duration of each transaction.
     connector: Mutex<Option<Connector>>,
 }
 
@@ -49,7 +49,7 @@ impl AttachmentService {
         Self { store, clock, connector: Mutex::default() }
     }
 
-    /// Writes down the guests of a node, and gives the new ones their addresses.
+    /// Stores a node's attachments and allocates addresses for new ones.
     pub(crate) async fn sync(
         &self,
         node_id: &str,
@@ -58,8 +58,8 @@ impl AttachmentService {
         let bytes: usize = request.attachments.iter().map(Message::encoded_len).sum();
         if bytes > MAX_ATTACHMENT_BYTES {
             return Err(ApiError::Invalid(format!(
-                "node {node_id} has too many containers in networks of the cluster: they are \
-                 described with {bytes} bytes, of which at most {MAX_ATTACHMENT_BYTES} are taken"
+                "node {node_id} has too many containers in swarm networks: the attachments \
+                 total {bytes} bytes, the limit is {MAX_ATTACHMENT_BYTES}"
             )));
         }
         if request.attachments.len() > MAX_ATTACHMENTS {
@@ -125,7 +125,7 @@ fn sync_attachments(
     Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false })
 }
 
-/// Returns the store version from which the container has had its current names. Any change of them starts a new claim.
+/// Returns the store version since which the container has had its current names. Changing any name starts a new claim.
 fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
     let is_same = |stored: &&ContainerAttachment| {
         (&stored.container_id, &stored.network_id, &stored.name, &stored.aliases)
@@ -166,7 +166,7 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
     }
 }
 
-/// The guest with the network's id, if it may be there. `others` were admitted before.
+/// Validates an attachment and resolves its network ID. `accepted` contains the attachments admitted so far.
 fn admit(
     view: &View,
     node: &Node,
@@ -177,7 +177,7 @@ fn admit(
         other.container_id == attachment.container_id && other.network_id == network_id
     };
     check_names(node, attachment)?;
-    // Whatever has become of the network since, it is there for those who are in it.
+    // Existing attachments remain valid regardless of later changes to the network.
     let exists =
         node.container_attachments.iter().any(|existing| is_in(existing, &attachment.network_id));
     if exists && !accepted.iter().any(|other| is_in(other, &attachment.network_id)) {
@@ -187,7 +187,8 @@ fn admit(
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
     if accepted.iter().any(|other| is_in(other, &network.id)) {
-        let message = format!("container {} is in network {name} already", attachment.name);
+        let message =
+            format!("container {} is already attached to network {name}", attachment.name);
         return Err(ApiError::AlreadyExists(message));
     }
     if !network.spec.as_ref().is_some_and(|spec| spec.attachable) {
@@ -196,7 +197,7 @@ fn admit(
     if network.driver() != Driver::Overlay {
         let driver = network.driver().name();
         return Err(ApiError::Unsupported(format!(
-            "network {name} is a {driver} network of the cluster: only services can be in it"
+            "network {name} is a swarm-scoped {driver} network: only services can attach to it"
         )));
     }
     if network.subnet.is_empty() {
@@ -206,8 +207,8 @@ fn admit(
     let attached = attached.filter_map(|other| view.get::<Network>(&other.network_id));
     if let Some((other, subnet, other_subnet)) = find_overlap(network, attached) {
         return Err(ApiError::Conflict(format!(
-            "container {} cannot be in network {name} and in network {}: their subnets {subnet} and \
-             {other_subnet} overlap",
+            "container {} cannot attach to both network {name} and network {}: subnets {subnet} \
+             and {other_subnet} overlap",
             attachment.name,
             other.name()
         )));

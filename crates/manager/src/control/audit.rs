@@ -64,7 +64,7 @@ impl audit_server::Audit for AuditService {
     }
 }
 
-/// Fills in the node and the user that the reporting node left empty. Users of its sockets have no name but root.
+/// Fills in the node and user if the reporting node omitted them. Local socket users are recorded as root.
 fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
     if event.node.is_empty() {
         node.trusted_name().clone_into(&mut event.node);
@@ -77,7 +77,7 @@ fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
 
 /// Returns a worker's events, attributed to that worker regardless of their content.
 fn attribute(worker: &Node, report: ReportAuditEventsRequest, now: i64) -> Vec<AuditEvent> {
-    // An event instead of the log's own counter, which does not identify the node.
+    // Record an event instead of incrementing the log's counter, which does not identify the node.
     let overflow = (report.dropped > 0).then(|| AuditEvent {
         action: "drop_audit_events".into(),
         outcome: UNKNOWN.into(),
@@ -86,7 +86,7 @@ fn attribute(worker: &Node, report: ReportAuditEventsRequest, now: i64) -> Vec<A
     });
     let attribute = |mut event: AuditEvent| {
         event.node.clear();
-        // Client names have no `@`: this would be root on another node, or another node itself.
+        // Client names never contain `@`, so this value would impersonate another node or its root user.
         if event.user.contains('@') {
             event.user.clear();
         }
@@ -113,7 +113,7 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
             dropped += batch.dropped;
         }
     }
-    // Nodes tell of theirs a moment later than managers.
+    // Events reported by workers arrive slightly later than manager events.
     events.sort_by_key(|event| event.timestamp.as_ref().map_or(0, to_nanos));
     ListAuditEventsResponse { events, dropped, cursor }
 }

@@ -1,4 +1,4 @@
-//! What a request is about, if it is one that is recorded: every change, and what gives keys away.
+//! Describes the target resource of audited requests: all mutations and all requests that return keys.
 
 use std::any::Any;
 
@@ -8,12 +8,12 @@ use swarm_raft_store::View;
 
 use super::stack_quota;
 
-/// Services that one entry names.
+/// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
 
 macro_rules! subjects {
     ($view:ident; $($request:ident($binding:ident) => $object:expr;)*) => {
-        /// Noun and name; `None` for a request that only looks.
+        /// Returns the resource kind and name, or `None` if the request is not audited.
         pub fn of(request: &dyn Any, $view: &View) -> Option<String> {
             $(if let Some($binding) = request.downcast_ref::<$request>() {
                 return Some($object);

@@ -1,4 +1,4 @@
-//! The settings of the cluster and its join tokens.
+//! Cluster settings and join tokens.
 
 use std::time::Duration;
 
@@ -16,21 +16,21 @@ use crate::identity::tunnel_secret;
 pub mod keys;
 pub mod root_ca;
 
-/// Name of the one cluster object.
+/// Name of the singleton cluster object.
 pub const NAME: &str = "default";
 
-/// A shorter life would keep nodes busy with renewals. A certificate must not outlive its root, and gets at most half of a
-/// root's life.
+/// Allowed node certificate validity. Shorter values cause excessive renewals. The maximum is half the root CA's
+/// lifetime, because a certificate must not outlive its root CA.
 const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Every write waits for a majority of the managers, so more of them only make the cluster slower.
+/// Maximum target manager count. Every write waits for a quorum, so more managers only add latency.
 const MAX_MANAGERS: u64 = 31;
 
-/// A host needs this long to start again, and must not find itself replaced.
+/// Minimum delay before a manager is replaced. Allows enough time for a host to reboot.
 const MIN_REPLACE_AFTER: Duration = Duration::from_secs(10);
 
-/// With a shorter period a busy node would count as down.
+/// Allowed heartbeat period. Shorter values would mark busy nodes as down.
 const HEARTBEAT_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(300);
 
@@ -102,20 +102,22 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     ] {
         if entries > LogLimits::MAX_RETAINED {
             let max = LogLimits::MAX_RETAINED;
-            let message = format!("{field}: {entries} is out of range, want at most {max} entries");
+            let message =
+                format!("{field}: {entries} is out of range, expected at most {max} entries");
             return Err(ApiError::Invalid(message));
         }
     }
     keys::check_auto_snapshots(spec)?;
     if spec.target_manager_count > MAX_MANAGERS {
         let count = spec.target_manager_count;
-        let message = format!("spare managers: {count} is out of range, want 0 to {MAX_MANAGERS}");
+        let message =
+            format!("spare managers: {count} is out of range, expected 0 to {MAX_MANAGERS}");
         return Err(ApiError::Invalid(message));
     }
     let replace_after = spec.manager_replace_after.as_ref().map(to_std);
     if let Some(after) = replace_after.filter(|a| *a < MIN_REPLACE_AFTER) {
         return Err(ApiError::Invalid(format!(
-            "a manager must be silent for at least {} before it is replaced, not {}",
+            "a manager must be unreachable for at least {} before it is replaced, got {}",
             duration::format(MIN_REPLACE_AFTER),
             duration::format(after)
         )));
@@ -132,7 +134,7 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Makes new join tokens. Nodes that have joined are not affected.
+/// Generates new join tokens. Existing nodes are not affected.
 fn rotate_join_tokens(
     cluster: &mut Cluster,
     request: &UpdateClusterRequest,

@@ -1,4 +1,4 @@
-//! Configs: files for containers whose content need not be secret.
+//! Configs: non-sensitive files mounted into containers.
 
 use swarm_api::object::Stored;
 use swarm_api::*;

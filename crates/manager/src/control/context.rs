@@ -1,5 +1,4 @@
-//! What every call of the control API works with: views, transactions that are made once for each request, and the objects
-//! as they were written.
+//! Per-request context for control API handlers: consistent reads, idempotent transactions and access to written objects.
 
 mod base_version;
 mod disk_space;
@@ -22,16 +21,16 @@ use crate::object_id;
 use crate::raft::managers::Managers;
 use crate::raft::replica_read::ReplicaRead;
 
-/// The store, and what a call needs to know besides its request.
+/// Store handle and request metadata passed to each handler.
 pub(crate) struct ControlContext {
     pub(super) store: Store,
     pub(super) managers: Managers,
     pub(super) clock: Clock,
-    /// Names the call and the client's request; empty if the client gave no name.
+    /// Idempotency key consisting of the RPC name and request ID. Empty if the client sent no ID.
     request_key: String,
-    /// Set if another manager leads, and this one answers from its own copy.
+    /// Set if this manager is a follower serving the read from its local replica.
     replica_read: Option<ReplicaRead>,
-    /// Who asks, if it is a client.
+    /// The calling API client, if any.
     pub(super) client: Option<ApiClient>,
 }
 
@@ -41,7 +40,7 @@ impl ControlContext {
         Self { store, managers, clock, request_key, replica_read, client }
     }
 
-    /// The context of one request of the kind `call`, under the id that the client sent along.
+    /// Creates the context for one request to the RPC `call`, using the client's request ID.
     pub(super) fn for_request<T>(&self, call: &str, request: &Request<T>) -> Result<Self, Status> {
         let replica_read = request.extensions().get::<ReplicaRead>().cloned();
         let client = calling_client(&self.store.view(), request)?;
@@ -51,7 +50,8 @@ impl ControlContext {
             None => String::new(),
             Some(Some(id)) => format!("{call}/{id}"),
             Some(None) => {
-                let message = format!("{}: want 1 to 64 letters and digits", request_id::HEADER);
+                let message =
+                    format!("{}: expected 1 to 64 alphanumeric characters", request_id::HEADER);
                 return Err(Status::invalid_argument(message));
             }
         };
@@ -60,7 +60,8 @@ impl ControlContext {
         Ok(Self { store, managers, clock, request_key, replica_read, client })
     }
 
-    /// A copy of the cluster as `view` shows it: the same rules hold there, and what is written changes nothing else.
+    /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
+    /// cluster.
     pub(super) fn simulated(&self, view: &View) -> Self {
         let store = Store::from_view(view);
         Self {
@@ -73,7 +74,7 @@ impl ControlContext {
         }
     }
 
-    /// A view that shows every write acknowledged before now, or of a replica read what it is to show.
+    /// Returns a view that includes all previously acknowledged writes. Replica reads skip the read barrier.
     pub(super) async fn view(&self) -> Result<View, ApiError> {
         if self.replica_read.is_none() {
             self.managers.read_barrier().await?;
@@ -81,7 +82,7 @@ impl ControlContext {
         Ok(self.store.view())
     }
 
-    /// Who of the managers leads and who answers, by node id.
+    /// Returns the leadership and reachability of each manager, keyed by node ID.
     pub(super) fn manager_statuses(&self) -> BTreeMap<String, ManagerStatus> {
         match &self.replica_read {
             Some(read) => BTreeMap::clone(&read.statuses),
@@ -89,7 +90,7 @@ impl ControlContext {
         }
     }
 
-    /// One transaction, stamped with the time of day.
+    /// Runs a transaction stamped with the current time.
     pub(super) async fn write<R: Send>(
         &self,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
@@ -101,15 +102,15 @@ impl ControlContext {
         self.store.transact(self.clock.now_nanos(), checked).await
     }
 
-    /// Refuses what the client may not write, and what there is no room for.
+    /// Rejects writes that are too large, unauthorized or exceed the available disk space.
     fn check_writes(&self, tx: &Transaction) -> Result<(), ApiError> {
         object_size::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         self.check_growth(tx)
     }
 
-    /// As [`Self::write`], but at most once for this request, however often it is sent: `None` if an earlier attempt has
-    /// done it. A call has one such transaction.
+    /// Like [`Self::write`], but runs at most once per request ID. Returns `None` if an earlier attempt already
+    /// committed. Each RPC may call this only once.
     pub(super) async fn write_once<R: Send>(
         &self,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
@@ -125,8 +126,8 @@ impl ControlContext {
         }
     }
 
-    /// Changes the object that `reference` names, at most once for this request, and returns it as it is now. `decide`
-    /// returns its id.
+    /// Updates the object identified by `reference` at most once per request ID and returns its current state.
+    /// `callback` returns the object ID.
     pub(super) async fn update_object<T: Stored>(
         &self,
         reference: &str,
@@ -138,7 +139,7 @@ impl ControlContext {
         }
     }
 
-    /// The id of the `index`-th object that this call makes: the same again if the request is sent again.
+    /// Returns the ID for the `index`-th object created by this request. The ID is stable across retries.
     pub(super) fn new_id(&self, index: usize) -> String {
         if self.request_key.is_empty() {
             return id::random_id();
@@ -146,15 +147,15 @@ impl ControlContext {
         object_id::from_request(format!("{}/{index}", self.request_key).as_bytes())
     }
 
-    /// The object as just written, with its version.
+    /// Reads back a newly written object, including its version.
     pub(super) fn read_back<T: Stored>(&self, id: &str) -> Result<T, ApiError> {
         let view = self.store.view();
-        let not_found = || ApiError::NotFound(format!("{} {id} was removed meanwhile", T::NOUN));
+        let not_found = || ApiError::NotFound(format!("{} {id} was removed concurrently", T::NOUN));
         view.get::<T>(id).cloned().ok_or_else(not_found)
     }
 }
 
-/// The cluster object. There is none only in the first moments of a cluster.
+/// Returns the cluster object. Fails only while the cluster is being initialized.
 pub fn stored_cluster(view: &View) -> Result<&Cluster, ApiError> {
     view.cluster().ok_or_else(ApiError::initializing)
 }

@@ -1,4 +1,4 @@
-//! Asks nodes to test their networks, and collects what they find.
+//! Runs network probes on nodes and collects the results.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::error::ApiError;
 use crate::raft::discovery::cause;
 use crate::raft::managers::Managers;
 
-/// Nodes that are asked at the same time. Each listens on its links meanwhile.
+/// Maximum number of concurrent probes. Each node listens on its interfaces during a probe.
 const MAX_CONCURRENCY: usize = 16;
-/// Longest wait for a node: testing a network takes about a second, and more when packets are lost.
+/// Timeout per node. A probe takes about one second, or longer if packets are lost.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The examination service.
+/// Implementation of the diagnostics gRPC service.
 pub struct DiagnosticsService {
     pub store: Store,
     pub managers: Managers,
@@ -49,7 +49,7 @@ impl diagnostics_server::Diagnostics for DiagnosticsService {
     }
 }
 
-/// The networks of these names, each with the nodes that have it.
+/// Returns a network ID and node pair for each node attached to the named networks.
 fn probe_targets(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, ApiError> {
     let mut networks: Vec<&Network> = Vec::new();
     for name in names {
@@ -58,7 +58,7 @@ fn probe_targets(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, A
     if names.is_empty() {
         networks.extend(view.all::<Network>());
     }
-    // Each repetition of a name would probe all of its nodes again.
+    // Deduplicate so that a repeated name does not probe the same nodes again.
     let mut visited = BTreeSet::new();
     networks.retain(|network| visited.insert(network.id.clone()));
     let mut targets = Vec::new();
@@ -88,7 +88,7 @@ impl DiagnosticsService {
         match timeout(PROBE_TIMEOUT, PeerClient::new(channel).probe_network(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner().probe_result),
             Ok(Err(status)) => Err(cause(&status)),
-            Err(_) => Err(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
+            Err(_) => Err(format!("no response within {} s", PROBE_TIMEOUT.as_secs())),
         }
     }
 }

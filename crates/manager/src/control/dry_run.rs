@@ -1,5 +1,5 @@
-//! Questions about placement: why a task is where it is, and what would become of tasks if something changed. The change is made
-//! in a copy of the cluster, and the passes of `reconcile` run there. The cluster itself stays as it is.
+//! Placement explanations and dry runs. A dry run applies a change to a copy of the cluster state and runs the
+//! `reconcile` passes on that copy, leaving the cluster unmodified.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +20,10 @@ mod no_tasks;
 
 use apply::{Affected, ApplyResult, apply, require_change};
 
-/// Simulations at a time: each keeps a processor busy, and the leader has other work.
+/// Limits concurrent simulations, because each occupies one of the leader's CPUs.
 static SIMULATIONS: Semaphore = Semaphore::const_new(2);
 
-/// Tells for every node whether it would take the task, and why not.
+/// Reports, for each node, whether it can run the task and which filters failed.
 pub async fn explain(
     context: &ControlContext,
     request: ExplainPlacementRequest,
@@ -58,7 +58,7 @@ pub async fn explain(
     })
 }
 
-/// Why the last task failed that one of these replaces. Empty if all of these have run.
+/// Returns the error of the latest failed task that any of `tasks` replaces. Empty if all of them have started.
 fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
     let is_retrying =
         |task: &&Task| task.consecutive_failures > 0 && task.state() < TaskState::Running;
@@ -71,7 +71,7 @@ fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
     last.and_then(|task| task.status.as_ref()).map(|s| s.err.clone()).unwrap_or_default()
 }
 
-/// Makes a change in a copy of the cluster, and tells which tasks would start, stop or move.
+/// Applies a change to a copy of the cluster and reports which tasks would start, stop or move.
 pub async fn simulate(
     context: &ControlContext,
     request: SimulateChangeRequest,
@@ -88,10 +88,10 @@ pub async fn simulate(
     {
         return Ok(quorum_loss_response(&before, id));
     }
-    // It fails only if it were closed, which nobody does.
+    // Acquiring fails only if the semaphore is closed, which never happens.
     let permit = SIMULATIONS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
     let (store, now) = (simulated.store.clone(), context.clock.now_nanos());
-    // It takes seconds in a large cluster, and would keep the runtime from other calls.
+    // Simulating a large cluster takes seconds and would block the runtime.
     let cancel = CancellationToken::new();
     // This future is dropped when the client disconnects; the blocking thread is not.
     let _cancel_on_drop = cancel.clone().drop_guard();
@@ -100,7 +100,7 @@ pub async fn simulate(
         futures::executor::block_on(reconcile::simulate(&store, now, &cancel))
     });
     let converged =
-        converged.await.map_err(|e| ApiError::Internal(format!("the simulation ended: {e}")))?;
+        converged.await.map_err(|e| ApiError::Internal(format!("simulation failed: {e}")))?;
     let converged = converged.map_err(|e| ApiError::Internal(e.to_string()))?;
     let after = simulated.store.view();
     let mut response = compare(&before, &after, &affected);
@@ -112,26 +112,26 @@ pub async fn simulate(
     Ok(response)
 }
 
-/// Whether enough managers are left to decide anything once this node is lost.
+/// Returns whether the managers retain quorum if this node fails.
 fn has_quorum_without(view: &View, node_id: &str) -> bool {
     let managers = || view.all::<Node>().filter(|n| n.role() == NodeRole::Manager);
     let remaining = managers().filter(|n| n.id != node_id && !n.is_down()).count();
     managers().all(|n| n.id != node_id) || remaining >= quorum(managers().count())
 }
 
-/// What becomes of a lost node's tasks if nobody can decide about them.
+/// Builds the response for a node failure that causes loss of quorum.
 fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
     let tasks = view.tasks_of_node(node_id).filter(|t| is_live(t) && !t.is_terminal());
     let slot = |task: &Task| SimulatedSlot {
         name: task.slot_name(),
         node_before: hostname(view, node_id),
-        reason: "too few managers would be left to start it elsewhere".to_owned(),
+        reason: "too few managers would remain to reschedule the task".to_owned(),
         ..SimulatedSlot::default()
     };
     SimulateChangeResponse { slots: tasks.map(slot).collect(), ..Default::default() }
 }
 
-/// Lists the slots whose task would change.
+/// Compares the tasks in each affected slot before and after the change.
 fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
     let mut response = SimulateChangeResponse::default();
     let services: Vec<String> = match affected {
@@ -174,7 +174,7 @@ fn idle_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<
     is_idle.then(|| SimulatedSlot { name, reason, ..SimulatedSlot::default() })
 }
 
-/// What would become of a slot; `None` if it stays as it is.
+/// Returns the simulated outcome for a slot, or `None` if it is unchanged.
 fn diff_slot(
     before: &View,
     after: &View,
@@ -183,16 +183,16 @@ fn diff_slot(
 ) -> Option<SimulatedSlot> {
     let is_node_down = |t: &Task| after.get::<Node>(&t.node_id).is_some_and(Node::is_down);
     let (node_after, reason) = match new {
-        None => ("", "nothing replaces it".to_owned()),
+        None => ("", "no replacement task".to_owned()),
         Some(task) if task.node_id.is_empty() || task.state() < TaskState::Assigned => {
             ("", task.status.as_ref().map_or_else(String::new, |s| s.message.clone()))
         }
-        // A finished task of a job stays where it ran.
+        // A completed job task is not rescheduled.
         Some(task) if task.is_terminal() && old.is_some_and(|old| old.id == task.id) => {
             return None;
         }
         Some(task) if is_node_down(task) => {
-            ("", "it belongs to this node, and returns with it".to_owned())
+            ("", "bound to this node; resumes when the node recovers".to_owned())
         }
         Some(task) if old.is_some_and(|old| old.id == task.id) => return None,
         Some(task) if !task.stop_first_reason.is_empty() => {
@@ -208,21 +208,21 @@ fn diff_slot(
     })
 }
 
-/// The task of each slot by its name: the running one, if an update has made a second.
+/// Returns the live task of each slot, keyed by slot name. Prefers the running task during an update.
 fn live_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
     let mut tasks = current_tasks(view, service_id);
     tasks.retain(|_, task| is_live(task));
     tasks
 }
 
-/// As [`live`], but slots without such a task show the last one that ended by itself.
+/// Like [`live_tasks`], but falls back to the slot's last task that exited without being shut down.
 fn current_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
     let is_current = |t: &&Task| {
         let failed = t.is_terminal() && t.state() != TaskState::Shutdown;
         is_live(t) || (failed && t.desired_state() < TaskState::Remove)
     };
     let mut tasks: Vec<&Task> = view.tasks_of_service(service_id).filter(is_current).collect();
-    // Of two tasks with one name, the later one in this order is kept.
+    // If two tasks share a slot name, the later one in this order wins.
     tasks.sort_by_key(|t| (is_live(t), t.state() == TaskState::Running, t.created_index()));
     tasks.into_iter().map(|task| (task.slot_name(), task)).collect()
 }

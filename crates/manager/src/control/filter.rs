@@ -8,10 +8,10 @@ use swarm_api::object::Stored;
 
 use crate::error::ApiError;
 
-/// Most values in one list of a request.
+/// Maximum number of values in a request list.
 pub const MAX_VALUES: usize = 4096;
 
-/// Rejects a request with more than `max` entries in the list `what`.
+/// Rejects a request with more than `max` entries in the list `field`.
 pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError> {
     if count <= max {
         return Ok(());
@@ -19,7 +19,7 @@ pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), ApiError
     Err(ApiError::Invalid(format!("the request has {count} {field}, at most {max} are allowed")))
 }
 
-/// A compiled filter. Every key must match; several ids or names are alternatives, and all labels must match.
+/// A compiled filter. Every key must match; multiple IDs or names are alternatives, and all labels must match.
 #[derive(Default)]
 pub struct Filter<'a> {
     ids: Prefixes<'a>,
@@ -44,18 +44,18 @@ impl<'a> Filter<'a> {
         })
     }
 
-    /// Returns whether every object passes.
+    /// Returns whether the filter matches every object.
     pub fn is_empty(&self) -> bool {
         let has_no_prefix = self.ids.0.is_empty() && self.name_prefixes.0.is_empty();
         has_no_prefix && self.names.is_empty() && self.labels.is_empty()
     }
 
-    /// Returns whether `object`, which has these names, passes.
+    /// Returns whether `object` with the given names matches.
     pub fn matches<T: Stored>(&self, object: &T, names: &[&str]) -> bool {
         self.matches_fields(object.id(), names, object.labels())
     }
 
-    /// Returns whether an object with this id, these names and these labels passes.
+    /// Returns whether an object with the given ID, names and labels matches.
     pub fn matches_fields(
         &self,
         id: &str,
@@ -69,7 +69,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Sorted prefixes, none of which starts with another. Only the last one that sorts before a text can then match it.
+/// Sorted prefixes, none of which starts with another. Only the last prefix that sorts before a string can match it.
 #[derive(Default)]
 struct Prefixes<'a>(Vec<&'a str>);
 
@@ -81,14 +81,14 @@ impl<'a> Prefixes<'a> {
         Self(sorted)
     }
 
-    /// Returns whether there are no prefixes, or `text` starts with one.
+    /// Returns whether there are no prefixes, or `value` starts with one.
     fn allows(&self, value: &str) -> bool {
         let before = &self.0[..self.0.partition_point(|prefix| *prefix <= value)];
         self.0.is_empty() || before.last().is_some_and(|prefix| value.starts_with(prefix))
     }
 }
 
-/// An empty value asks only whether the key exists.
+/// Returns whether the label matches. An empty value only requires the key to exist.
 fn has_label(labels: Option<&BTreeMap<String, String>>, key: &str, value: &str) -> bool {
     let actual = labels.and_then(|labels| labels.get(key));
     actual.is_some_and(|v| value.is_empty() || v == value)

@@ -1,4 +1,4 @@
-//! Tells a node whether another node may fetch an image from it. Workers do not know each other's tasks, so the leader decides.
+//! Authorizes peer-to-peer image transfers. The leader decides because workers have no information about each other's tasks.
 
 use swarm_api::{
     AuthorizeImageRequest, AuthorizeImageResponse, Node, Task, image_authorization_server, stack,

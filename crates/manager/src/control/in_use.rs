@@ -1,10 +1,11 @@
-//! Finds the services and tasks that use a network, secret or config. While there are any, it cannot be removed.
+//! Finds the services, tasks and containers that use a network, secret or config and therefore block its removal.
 
 use swarm_api::object::Stored;
 use swarm_api::{ContainerAttachment, NetworkAttachment, Node, Service, ServiceSpec, Task};
 use swarm_raft_store::View;
 
-/// Names of the services that use an object: those of `now`, and those whose update may return to a spec that contained it.
+/// Returns the names of the `current` services, plus updating services that could roll back to a spec for which
+/// `uses_object` is true.
 pub fn services<'a>(
     current: impl Iterator<Item = &'a Service>,
     view: &'a View,
@@ -22,17 +23,17 @@ pub fn services<'a>(
     names
 }
 
-/// Tasks that were connected to the network by hand, and are to go on.
+/// Returns active tasks that were manually connected to the network.
 pub fn connected_tasks<'v>(view: &'v View, network_id: &'v str) -> impl Iterator<Item = &'v Task> {
     let is_connected =
         move |a: &NetworkAttachment| a.dynamic && !a.detaching && a.network_id == network_id;
-    // Tasks of a removed service are about to end.
+    // Tasks of a removed service are about to stop.
     let has_service = move |t: &Task| view.get::<Service>(&t.service_id).is_some();
     let is_active = move |t: &Task| !t.is_terminal() && t.should_run() && has_service(t);
     view.all::<Task>().filter(move |t| is_active(t) && t.networks.iter().any(is_connected))
 }
 
-/// Containers of no service that are in the network, each with its node.
+/// Returns the standalone containers attached to the network, each with its node.
 pub fn attached_containers<'v>(
     view: &'v View,
     network_id: &'v str,

@@ -1,4 +1,4 @@
-//! The cluster in numbers, as this manager knows it: for those who watch over it with programs.
+//! Cluster metrics computed from this manager's state, for monitoring systems.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use swarm_raft_store::{ReplicaMetrics, View};
 use super::operator::quota;
 use super::service::counts;
 
-/// Services that are told of one by one. Of more, these are the first by name: whoever collects numbers pays for each name.
+/// Maximum number of services with individual metrics, selected by name. Bounds label cardinality.
 const MAX_SERVICES: usize = 2_000;
 
-/// How many there are of each kind.
+/// Counts grouped by key.
 pub type Count<K> = BTreeMap<K, u64>;
 
-/// All numbers of one moment.
+/// Point-in-time cluster metrics.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub nodes: Count<(NodeState, NodeAvailability, NodeRole)>,
-    /// By their present state.
+    /// Task counts by current state.
     pub tasks: Count<TaskState>,
-    /// Services, by how far their last update is.
+    /// Service counts by update state.
     pub updates: Count<UpdateState>,
     pub services: Vec<ServiceMetrics>,
     /// Stored objects by kind.
@@ -34,29 +34,29 @@ pub struct Metrics {
     pub raft: RaftMetrics,
 }
 
-/// One service.
+/// Metrics for one service.
 #[derive(Debug, Default)]
 pub struct ServiceMetrics {
     pub name: String,
-    /// Tasks of jobs end: nothing is wrong when none runs.
+    /// Whether the service is a job, for which zero running tasks is normal.
     pub is_job: bool,
     pub counts: ServiceCounts,
-    /// What its tasks use. Only the leader knows it.
+    /// Resource usage of the service's tasks. Only available on the leader.
     pub usage: Option<UsageSample>,
 }
 
-/// This manager as a member of the group.
+/// Raft metrics for this manager.
 #[derive(Debug, Default)]
 pub struct RaftMetrics {
     pub is_leader: bool,
     pub members: u64,
-    /// Those that answer. Only the leader knows it.
+    /// Number of reachable members. Only available on the leader.
     pub reachable: Option<u64>,
     pub replica: ReplicaMetrics,
 }
 
 impl Metrics {
-    /// Counts what `view` shows. `usage` is that of the services by their ids.
+    /// Collects metrics from `view`. `usage` is keyed by service ID.
     pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
         let mut services: Vec<&Service> = view.all::<Service>().collect();
         let updates = count(services.iter().map(|service| service.update_state()));

@@ -1,4 +1,4 @@
-//! Networks. A pass allocates VNI, subnet and gateway; a subnet that the user names is checked here.
+//! Network handlers. User-specified subnets are validated here; the allocator assigns the VNI, subnet and gateway.
 
 mod ipam;
 mod local;
@@ -18,16 +18,17 @@ use crate::reconcile;
 
 pub use ipam::find_overlap;
 
-/// Docker's name of the option for the MTU.
+/// Docker's driver option key for the MTU.
 const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
-/// The largest packet of IPv4. It must hold the container's packet and all headers around it.
+/// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation headers.
 const MAX_PACKET_SIZE: u32 = 65_535;
 
 pub async fn create(
     context: &ControlContext,
     request: CreateNetworkRequest,
 ) -> Result<CreateNetworkResponse, ApiError> {
-    let spec = request.spec.ok_or_else(|| ApiError::Invalid("a network needs a spec".into()))?;
+    let spec =
+        request.spec.ok_or_else(|| ApiError::Invalid("network spec must be provided".into()))?;
     let spec = validate_spec(spec)?;
     let id = context.new_id(0);
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
@@ -42,14 +43,14 @@ pub async fn create(
     Ok(CreateNetworkResponse { network: Some(network), warnings })
 }
 
-/// Changes labels and enlarges subnets. Nothing else may change, as running tasks were started with it.
+/// Updates labels and expands subnets. Other fields are immutable because running tasks depend on them.
 pub async fn update(
     context: &ControlContext,
     request: UpdateNetworkRequest,
 ) -> Result<UpdateNetworkResponse, ApiError> {
     let missing = || {
         let id = &request.network_id;
-        ApiError::Invalid(format!("the update of network {id} carries no spec"))
+        ApiError::Invalid(format!("network {id}: spec must be provided"))
     };
     let new_spec = validate_spec(request.spec.clone().ok_or_else(missing)?)?;
     let network: Network = context
@@ -65,7 +66,7 @@ pub async fn update(
             if immutable(&spec) != immutable(&new_spec) {
                 let name = network.name();
                 return Err(ApiError::Invalid(format!(
-                    "network {name}: only updates to labels, and subnets that grow, are allowed"
+                    "network {name}: only label updates and subnet expansion are allowed"
                 )));
             }
             ipam::check_not_shrinking(&network, &new_spec)?;
@@ -81,7 +82,7 @@ pub async fn update(
     Ok(UpdateNetworkResponse { network: Some(network), warnings })
 }
 
-/// Who has how many addresses.
+/// Returns address usage for networks and pools.
 pub async fn usage(
     context: &ControlContext,
     request: GetAddressUsageRequest,
@@ -118,8 +119,8 @@ pub async fn get(
     Ok(GetNetworkResponse { network: Some(view.resolve::<Network>(&request.network)?.clone()) })
 }
 
-/// Removes a network. Its name is free at once, but tasks that have yet to stop still use the network: a pass deletes it
-/// after the last one.
+/// Removes a network. The name is released immediately, but deletion is deferred until the last task that uses the
+/// network has stopped.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveNetworkRequest,
@@ -133,8 +134,8 @@ pub async fn remove(
         .write_once(|tx| {
             let network = tx.view().resolve::<Network>(&reference)?.clone();
             check_not_in_use(tx.view(), &network)?;
-            // There can be only one ingress network, so it is deleted at once to make room for the next. Managers of an
-            // older release do not know removed networks, and would refuse a new one of the same name.
+            // Delete an ingress network immediately so that it can be replaced; only one may exist. Older managers do
+            // not support deferred deletion and would reject a new network with the same name.
             if network.is_ingress() || !is_supported(tx.view(), &PENDING_DELETE) {
                 Ok(tx.remove::<Network>(&network.id)?)
             } else {
@@ -176,12 +177,12 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     let Some(task) = in_use::connected_tasks(view, &network.id).next() else { return Ok(()) };
     let (name, slot) = (network.name(), task.slot_name());
     Err(ApiError::Conflict(format!(
-        "network {name} is in use by task {slot}: take it out with 'swarmctl network disconnect \
-         {name} {slot}'"
+        "network {name} is in use by task {slot}: disconnect it with 'swarmctl network \
+         disconnect {name} {slot}'"
     )))
 }
 
-/// Fills in the defaults of a spec and validates it.
+/// Applies defaults to a spec and validates it.
 fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name).to_owned();
     name::validate_network(&name).map_err(|e| ApiError::Invalid(e.to_string()))?;
@@ -195,12 +196,13 @@ fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     let Some(driver) = Driver::parse(&spec.driver) else {
         let supported = Driver::ALL.map(Driver::name).join(", ");
         let driver = &spec.driver;
-        let message =
-            format!("network {name}: driver {driver} is not supported (known here: {supported})");
+        let message = format!(
+            "network {name}: driver {driver} is not supported; supported drivers: {supported}"
+        );
         return Err(ApiError::Invalid(message));
     };
     if spec.ingress && spec.ipv6 {
-        let message = format!("network {name}: IPv6 of the ingress network is not built yet");
+        let message = format!("network {name}: IPv6 is not supported on the ingress network");
         return Err(ApiError::Unsupported(message));
     }
     if spec.ingress && spec.attachable {
@@ -217,12 +219,12 @@ fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
 fn check_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     for (key, value) in &spec.driver_opts {
         match (key.as_str(), value.as_str()) {
-            // An option without a value means yes, as with Docker.
+            // As in Docker, an option without a value means true.
             ("encrypted", "false" | "true" | "") => {}
             ("encrypted", value) => {
                 return Err(ApiError::Invalid(format!(
-                    "network {name}: encrypted={value} is neither true, which is the default, nor \
-                     false"
+                    "network {name}: invalid option encrypted={value}: expected true (default) \
+                     or false"
                 )));
             }
             ("mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
@@ -236,19 +238,19 @@ fn check_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Every IP host must accept packets of 576 bytes, and of 1,280 bytes with IPv6.
+/// Validates the MTU. The minimum is 576 bytes for IPv4 and 1,280 bytes for IPv6.
 fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError> {
     let min = if spec.ipv6 { 1280 } else { 576 };
     let max = MAX_PACKET_SIZE - spec.encapsulation().1;
     match value.parse::<u32>() {
         Ok(mtu) if (min..=max).contains(&mtu) => Ok(()),
         _ => Err(ApiError::Invalid(format!(
-            "network {name}: mtu {value} is out of range, want {min} to {max}"
+            "network {name}: mtu {value} is out of range, expected {min} to {max}"
         ))),
     }
 }
 
-/// Refuses an MTU that is too large for the underlay of every node.
+/// Rejects an MTU that no node's underlay can carry.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let mtu = spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION));
@@ -263,8 +265,8 @@ fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
-            "network {}: mtu {mtu} is out of range: no node's underlay carries more than \
-             {max_underlay} bytes, of which {encapsulation} takes {overhead}, so {max_mtu} is the most",
+            "network {}: mtu {mtu} is out of range: the largest underlay MTU is {max_underlay} \
+             bytes and {encapsulation} adds {overhead}, so the maximum is {max_mtu}",
             new.name()
         )))
     }

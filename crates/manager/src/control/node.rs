@@ -1,4 +1,4 @@
-//! Nodes: their labels, availability and wanted role, and their removal. The role itself follows in `membership`.
+//! Node handlers: labels, availability, desired role and removal. `membership` reconciles the actual role.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::identity::hostname;
 use crate::raft::membership::desired_workers;
 use crate::raft::quorum::{check_removal, describe_removal};
 
-/// Added to the longest validity of a certificate before a removed node is forgotten, as clocks differ.
+/// Clock skew allowance added to the certificate validity before a removed node's revocation expires.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub async fn list(
@@ -49,7 +49,7 @@ pub async fn get(
 
 type Statuses = std::collections::BTreeMap<String, ManagerStatus>;
 
-/// Adds the state of the manager, which is not stored but known at the time of the call.
+/// Adds the current manager status, which is not persisted.
 fn with_status(mut node: Node, statuses: &Statuses) -> Node {
     if let Some(status) = statuses.get(&node.id) {
         node.manager_status = Some(status.clone());
@@ -62,7 +62,7 @@ pub async fn update(
     request: UpdateNodeRequest,
 ) -> Result<UpdateNodeResponse, ApiError> {
     let spec =
-        request.spec.ok_or_else(|| ApiError::Invalid("the update carries no spec".into()))?;
+        request.spec.ok_or_else(|| ApiError::Invalid("node spec must be provided".into()))?;
     context.view().await?;
     let members = context.managers.members();
     let node: Node = context
@@ -89,19 +89,20 @@ pub async fn update(
     Ok(UpdateNodeResponse { node: Some(node) })
 }
 
-/// Refuses to promote a node with an older release: as a manager it would lose data that it does not know.
+/// Rejects promotion of a node running an older release, which would drop unknown fields as a manager.
 fn check_promotable(node: &Node) -> Result<(), ApiError> {
     if node.supports_all_features() {
         Ok(())
     } else {
         Err(ApiError::Conflict(format!(
-            "node {}, which is older than that of this manager: upgrade it before it becomes one",
+            "node {}, which is older than this manager's release: upgrade the node before \
+             promoting it",
             node.describe_version()
         )))
     }
 }
 
-/// Refuses a new label whose key starts with `node.labels.` or the like: constraints would look for it without that prefix.
+/// Rejects new label keys with a prefix such as `node.labels.`, because constraints strip that prefix before matching.
 fn check_label_prefixes(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
     let exists = |key: &String| node.labels().is_some_and(|labels| labels.contains_key(key));
     let keys = spec.annotations.iter().flat_map(|a| a.labels.keys()).filter(|key| !exists(key));
@@ -109,14 +110,14 @@ fn check_label_prefixes(node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
         let bare = constraint::LABEL_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
         if let Some(bare) = bare {
             return Err(ApiError::Invalid(format!(
-                "invalid label {key}: name it {bare}; constraints find it as node.labels.{bare}"
+                "invalid label {key}: use {bare}, which constraints reference as node.labels.{bare}"
             )));
         }
     }
     Ok(())
 }
 
-/// Counts desired roles, so that two demotions at the same time cannot remove the last two managers.
+/// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot remove the last two managers.
 fn check_not_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
     let is_other_manager = |node: &Node| node.id != id && node.desired_role() == NodeRole::Manager;
     if view.all::<Node>().any(is_other_manager) {
@@ -148,8 +149,7 @@ pub async fn remove(
     Ok(RemoveNodeResponse {})
 }
 
-/// Finds the node to remove. After a host has left and joined again there are two of its name: the one that is down is
-/// meant.
+/// Resolves the node to remove. If a host has rejoined under the same hostname, prefers the node that is down.
 fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, ApiError> {
     let node = view.resolve::<Node>(reference)?;
     if node.id == reference {
@@ -168,7 +168,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
         || node.desired_role() == NodeRole::Manager
         || node.role() == NodeRole::Manager
     {
-        // Without a vote its going changes no numbers.
+        // Removing a non-voter does not affect quorum.
         let effect = match member {
             Some(member) if member.voter => format!(" ({})", describe_removal(members, &node.id)),
             _ => String::new(),
@@ -176,7 +176,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
         let id = &node.id;
         return Err(ApiError::Conflict(match node.desired_role() {
             NodeRole::Worker => format!(
-                "node {id} is being demoted, and can be removed when that is done: try again in a \
+                "node {id} is being demoted and can be removed afterwards: try again in a \
                  moment{effect}"
             ),
             NodeRole::Manager => format!(
@@ -196,7 +196,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
     }
 }
 
-/// Refuses the node's certificate from now on, and forgets nodes whose certificates have expired.
+/// Revokes the node's certificate and prunes revocations of expired certificates.
 fn blacklist(
     tx: &mut Transaction,
     node: &Node,
@@ -213,7 +213,7 @@ fn blacklist(
     Ok(tx.update(cluster)?)
 }
 
-/// Marks the node's tasks as orphaned, as many as fit into this commit; a pass does the rest.
+/// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the remainder.
 fn orphan_tasks(
     tx: &mut Transaction,
     node_id: &str,
@@ -228,7 +228,7 @@ fn orphan_tasks(
         let status = task.status.get_or_insert_default();
         status.set_state(TaskState::Orphaned);
         status.timestamp = Some(timestamp(now));
-        status.message = "its node was removed from the swarm".into();
+        status.message = "node was removed from the swarm".into();
         tx.update(task)?;
     }
     Ok(())

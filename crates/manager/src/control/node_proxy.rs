@@ -1,4 +1,4 @@
-//! The engines of all nodes, for clients of any manager: finds the node, and passes the messages of the call on to it and back.
+//! Proxies engine API connections from any manager to the target node.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -23,19 +23,19 @@ use crate::identity::authorize::calling_client;
 use crate::raft::discovery::cause;
 use crate::raft::managers::Managers;
 
-/// How long the newest state is waited for. Without a majority, what this manager knows is good enough: the node refuses what
-/// concerns a container that it does not have.
+/// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node rejects requests for
+/// containers that it does not have.
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most tasks that an error names.
+/// Maximum number of tasks listed in an error.
 const MAX_LISTED_TASKS: usize = 10;
-/// Fewest characters of a container's id that name it among those of all nodes: as many as lists show. Fewer might mean another
-/// one, or be a name.
+/// Minimum container ID prefix length for cluster-wide lookups, equal to the short ID length. Shorter prefixes could
+/// match another container or a name.
 const MIN_ID_LEN: usize = 12;
 
 /// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay buffers.
 const CONNECTION_BYTES: usize = 120 << 10;
 
-/// Serves [`Engines`](engines_server::Engines) on every manager.
+/// Serves [`EngineProxy`](engine_proxy_server::EngineProxy) on every manager.
 pub struct EngineProxyService {
     pub store: Store,
     pub managers: Managers,
@@ -65,10 +65,9 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         if !node.is_ready() {
             return Err(ApiError::Conflict(format!("node {host} is down")).into());
         }
-        tracing::debug!(node = node.id, ?caller, "a connection goes to the engine of a node");
+        tracing::debug!(node = node.id, ?caller, "proxying connection to node engine");
         if client.is_some() && !node.supports(&API_CLIENTS) {
-            let message =
-                format!("{} and would not look at a client's role", node.describe_version());
+            let message = format!("{} and does not enforce client roles", node.describe_version());
             return Err(ApiError::Conflict(message).into());
         }
         let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
@@ -77,7 +76,8 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let first = EngineChunk { data: first.data, ..EngineChunk::default() };
         let rest = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
-            // A client that is cut off has not ended its part: the whole call ends, and the node is told so.
+            // An aborted client stream must not appear as a clean half-close. The whole call is canceled instead, which
+            // notifies the node.
             Err(_) => Either::Right(future::pending()),
         });
         let mut outbound = Request::new(stream::iter([first]).chain(rest));
@@ -91,14 +91,12 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         }
         let response =
             NodeEngineClient::new(channel).connect_engine(outbound).await.map_err(|status| {
-                map_node_error(status, |reason| format!("node {host} does not answer: {reason}"))
+                map_node_error(status, |reason| format!("node {host} is not responding: {reason}"))
             })?;
         let chunks = response.into_inner().map(move |chunks| {
             let _reservation = &reservation;
             chunks.map_err(|status| {
-                map_node_error(status, |reason| {
-                    format!("the connection to node {host} was lost: {reason}")
-                })
+                map_node_error(status, |reason| format!("lost connection to node {host}: {reason}"))
             })
         });
         Ok(Response::new(Box::pin(chunks)))
@@ -122,7 +120,7 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
     }
 }
 
-/// A refusal of the node as it is. An error of the connection has no code by which clients would try again.
+/// Passes errors from the node through unchanged. Maps transport errors to a code that clients do not retry.
 fn map_node_error(status: Status, describe: impl FnOnce(String) -> String) -> Status {
     match std::error::Error::source(&status) {
         Some(_) => ApiError::Conflict(describe(cause(&status))).into(),
@@ -130,7 +128,7 @@ fn map_node_error(status: Status, describe: impl FnOnce(String) -> String) -> St
     }
 }
 
-/// The task whose container has this name or id.
+/// Finds a task by its container name or ID.
 fn resolve_container<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
     let by_name = find::by_container_name(view, reference);
     let task = match by_name.filter(|task| task.full_name() == reference) {
@@ -140,7 +138,7 @@ fn resolve_container<'v>(view: &'v View, reference: &str) -> Result<&'v Task, Ap
     task.ok_or_else(|| ApiError::NotFound(format!("no such container: {reference}")))
 }
 
-/// The task that a user means: by its own name or id, by those of its container, or by a service that has only this one.
+/// Resolves a task name or ID, a container name or ID, or a service with a single task.
 pub(crate) fn resolve_task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
     if let Some(task) = find::by_container_name(view, reference) {
         return Ok(task);
@@ -155,7 +153,7 @@ pub(crate) fn resolve_task<'v>(view: &'v View, reference: &str) -> Result<&'v Ta
     }
 }
 
-/// Where the task's container is.
+/// Returns the node and ID of the task's container.
 fn locate_container(view: &View, task: &Task) -> Result<TaskContainer, ApiError> {
     let status = task.status.as_ref().and_then(|status| status.container.as_ref());
     match status.filter(|container| !container.container_id.is_empty()) {
@@ -168,7 +166,7 @@ fn locate_container(view: &View, task: &Task) -> Result<TaskContainer, ApiError>
     }
 }
 
-/// Returns the task whose container ID starts with `id`. Fails if there are several.
+/// Finds a task by container ID prefix. Fails if the prefix is ambiguous.
 fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, ApiError> {
     if id.len() < MIN_ID_LEN {
         return Ok(None);
@@ -188,7 +186,8 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
     }
 }
 
-/// The only task of the service that runs. An error that lists them if there are several, or says why there is none.
+/// Returns the service's only running task, or its latest task if none is running. Fails if several are running or the
+/// service has no tasks.
 fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
     let tasks = || view.tasks_of_service(&service.id);
     let mut running: Vec<&Task> =
@@ -210,7 +209,7 @@ fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError
                 several.iter().take(MAX_LISTED_TASKS).map(describe).collect();
             let more = if several.len() > MAX_LISTED_TASKS { ", …" } else { "" };
             Err(ApiError::Invalid(format!(
-                "service {} has {} tasks, name one of them: {}{more}",
+                "service {} has {} tasks, specify one of: {}{more}",
                 service.name(),
                 several.len(),
                 entries.join(", ")
@@ -219,7 +218,7 @@ fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError
     }
 }
 
-/// Why there is no container.
+/// Explains why the task has no container.
 fn no_container_message(view: &View, task: &Task) -> String {
     let state = task.state().as_str_name().to_lowercase();
     let status = task.status.clone().unwrap_or_default();
@@ -230,7 +229,7 @@ fn no_container_message(view: &View, task: &Task) -> String {
         "" => String::new(),
         node => format!(" on {}", find::hostname(view, node)),
     };
-    format!("task {} does not run, it is {state}{location}{reason}", task.slot_name())
+    format!("task {} is not running: {state}{location}{reason}", task.slot_name())
 }
 
 #[cfg(test)]
@@ -284,7 +283,7 @@ mod tests {
             ("web.2.t2", "t2"),
             ("t1", "t1"),
             ("c0ffee000002", "t2"),
-            // Of the service, only this one runs.
+            // The service's only running task.
             ("web", "t1"),
         ] {
             assert_eq!(resolve_task(&view, reference).unwrap().id, id, "{reference}");
@@ -326,9 +325,9 @@ mod tests {
                 .unwrap_err()
                 .to_string()
         };
-        let several = "service web has 2 tasks, name one of them: web.1 on n1, web.2 on n1";
+        let several = "service web has 2 tasks, specify one of: web.1 on n1, web.2 on n1";
         assert_eq!(error_for("web"), several);
-        let failed = "task web.3 does not run, it is rejected on n1 (no such image)";
+        let failed = "task web.3 is not running: rejected on n1 (no such image)";
         assert_eq!(error_for("web.3"), failed);
         assert_eq!(error_for("db.1"), "no such task or service: db.1");
     }

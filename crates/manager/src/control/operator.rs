@@ -1,8 +1,7 @@
-//! Authorization of operators' writes. An operator may change only the objects of its stacks,
-//! under names that those stacks own, with the settings that [`swarm_api::grant`] allows, and
-//! within the stacks' quotas.
+//! Authorization of writes by operators. An operator may change only objects in its stacks, using names owned by these
+//! stacks and settings allowed by [`swarm_api::grant`], and within the stack quotas.
 //!
-//! The checks inspect a transaction's writes, so they apply to every call.
+//! The checks inspect a transaction's writes, so they apply to every RPC.
 
 use std::cell::OnceCell;
 
@@ -30,7 +29,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
         Operator { client, view: tx.view(), stacks, volumes }.check_writes(tx)?;
         quota::check(tx)?;
     }
-    // These protect admins too, from names that an operator took earlier.
+    // These checks also protect admins from names that an operator claimed earlier.
     ownership::check_new_stacks(tx)?;
     dns_scope::check_conflicts(tx)
 }
@@ -116,7 +115,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// Checks a write of an object whose first admin-only setting `grant` describes.
+    /// Checks a write to an object. `grant` returns the object's first admin-only setting.
     fn check_object<T: Stored>(
         &self,
         before: Option<&T>,

@@ -1,4 +1,4 @@
-//! Moves tasks at the user's request so that nodes have more equal loads.
+//! Rebalances tasks across nodes on request.
 
 use swarm_api::{RebalanceRequest, RebalanceResponse, TaskMove};
 use swarm_scheduler::Limits;
@@ -7,9 +7,9 @@ use crate::control::context::ControlContext;
 use crate::error::ApiError;
 use crate::reconcile::{Relocation, plan_relocations, relocate};
 
-/// Most moves of one request.
+/// Maximum number of task moves per request.
 const MAX_MOVES: u64 = 100;
-/// Nodes that differ by fewer tasks are left alone.
+/// Minimum difference in task count between nodes that justifies a move.
 const MIN_IMBALANCE: usize = 2;
 
 pub async fn rebalance(
@@ -19,15 +19,15 @@ pub async fn rebalance(
     let max_moves = if request.max_moves == 0 { MAX_MOVES } else { request.max_moves };
     if max_moves > MAX_MOVES {
         return Err(ApiError::Invalid(format!(
-            "{max_moves} moves at a time: want 1 to {MAX_MOVES}"
+            "invalid number of moves {max_moves}: expected 1 to {MAX_MOVES}"
         )));
     }
     let (view, now) = (context.view().await?, context.clock.now_nanos());
     let limits =
         Limits { moves: usize::try_from(max_moves).unwrap_or(usize::MAX), slack: MIN_IMBALANCE };
-    // The comparison of all services on all nodes would block the runtime.
+    // Comparing all services on all nodes would block the runtime.
     let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, limits)).await;
-    let moves = moves.map_err(|e| ApiError::Internal(format!("the comparison ended: {e}")))?;
+    let moves = moves.map_err(|e| ApiError::Internal(format!("failed to plan task moves: {e}")))?;
     if !request.dry_run && !moves.is_empty() {
         context.write_once(|tx| Ok(relocate(tx, &moves)?)).await?;
     }

@@ -1,5 +1,5 @@
-//! Removes what no answer may contain: secret data, registry credentials, and the keys of roots and managers. Clients
-//! that are not admins do not get volume credentials either.
+//! Removes sensitive data from responses: secret data, registry credentials, root CA keys and manager keys. Volume
+//! credentials are also removed for non-admin clients.
 
 use std::any::Any;
 
@@ -31,7 +31,7 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     redact!(redact_task: ConnectTaskResponse.task, DisconnectTaskResponse.task);
 }
 
-/// Removes the data.
+/// Removes the secret's data.
 pub fn secret(mut secret: Secret) -> Secret {
     if let Some(spec) = &mut secret.spec {
         spec.data.clear();
@@ -39,13 +39,12 @@ pub fn secret(mut secret: Secret) -> Secret {
     secret
 }
 
-/// Removes the credentials for the registry of its image.
+/// Removes the service's registry credentials.
 pub fn service(service: Service) -> Service {
     Service { registry_auth: None, ..service }
 }
 
-/// Removes the keys of its roots and managers, the password of its registry, and its join tokens unless `client` is an admin or
-/// none at all.
+/// Removes root CA keys, manager keys and the registry password. Also removes join tokens for non-admin clients.
 pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     if let Some(root) = &mut cluster.root_ca {
         root.key_pem.clear();

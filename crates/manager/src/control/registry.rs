@@ -1,5 +1,5 @@
-//! The registry that the cluster runs for itself. Every node receives its names and certificate with its session. Only managers
-//! receive the login.
+//! Configuration of the cluster registry. Every node receives the hostnames and certificate in its session; only
+//! managers receive the credentials.
 
 use swarm_api::image::ImageRef;
 use swarm_api::*;
@@ -8,9 +8,9 @@ use super::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 use crate::feature_gate::require_support;
 
-/// Every node is told of all names.
+/// Maximum number of registry hostnames. The full list is sent to every node.
 const MAX_HOSTS: usize = 256;
-/// Most bytes of the certificate, which has all names as well.
+/// Maximum size in bytes of the certificate, which includes all hostnames.
 const MAX_CERTIFICATE_BYTES: usize = 64 << 10;
 
 pub async fn get(
@@ -31,7 +31,7 @@ pub async fn set(
         let mut cluster = stored_cluster(tx.view())?.clone();
         if let (Some(existing), Some(_)) = (&cluster.registry, &request.registry) {
             let host = existing.hosts.first().map_or("", String::as_str);
-            let message = format!("the swarm has a registry already, {host}: remove it first");
+            let message = format!("the swarm already has a registry at {host}: remove it first");
             return Err(ApiError::AlreadyExists(message));
         }
         cluster.registry.clone_from(&request.registry);
@@ -43,21 +43,21 @@ pub async fn set(
 fn validate(registry: &ClusterRegistry) -> Result<(), ApiError> {
     let invalid = |message: String| Err(ApiError::Invalid(message));
     if registry.hosts.is_empty() || registry.hosts.len() > MAX_HOSTS {
-        return invalid(format!("a registry has 1 to {MAX_HOSTS} names"));
+        return invalid(format!("a registry must have 1 to {MAX_HOSTS} hostnames"));
     }
-    // Any image will do, because only its registry counts.
+    // The image name is a placeholder; only the registry domain is validated.
     let is_host = |host: &str| {
         ImageRef::parse(&format!("{host}/image")).is_ok_and(|image| image.domain == host)
             && host.rsplit_once(':').is_some()
     };
     if let Some(host) = registry.hosts.iter().find(|host| !is_host(host)) {
-        return invalid(format!("invalid name of a registry \"{host}\": want HOST:PORT"));
+        return invalid(format!("invalid registry host \"{host}\": expected HOST:PORT"));
     }
     if registry.certificate_pem.len() > MAX_CERTIFICATE_BYTES {
-        return invalid(format!("its certificate is longer than {MAX_CERTIFICATE_BYTES} bytes"));
+        return invalid(format!("registry certificate exceeds {MAX_CERTIFICATE_BYTES} bytes"));
     }
     if registry.auth.as_ref().is_none_or(|auth| auth.username.is_empty()) {
-        return invalid("a registry without a login would be open to everybody".into());
+        return invalid("registry credentials are required to prevent anonymous access".into());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Secrets: data that only nodes with tasks that use it receive. No answer contains it.
+//! Secret handlers. Secret data is sent only to nodes with tasks that use it and never appears in responses.
 
 use swarm_api::object::Stored;
 use swarm_api::*;

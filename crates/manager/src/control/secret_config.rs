@@ -1,5 +1,5 @@
-//! What secrets and configs have in common: a name that becomes a file name, limited data that never changes, and services
-//! that keep them from being removed.
+//! Logic shared by secrets and configs: names must be valid file names, data is size-limited and immutable, and objects
+//! in use by a service cannot be removed.
 
 use swarm_api::feature_gate::TEMPLATE_DRIVER;
 use swarm_api::{Annotations, Config, Secret, ServiceSpec, Version, limits, name, template};
@@ -12,16 +12,16 @@ use crate::feature_gate::require_support;
 
 /// A secret or a config.
 pub trait SecretOrConfig: Updatable {
-    /// Limit for the data in bytes.
+    /// Data size limit in bytes.
     const MAX_DATA_BYTES: usize;
 
-    /// Annotations and data of its spec.
+    /// Returns the spec's annotations and data.
     fn parts(&self) -> Option<(&Annotations, &[u8])>;
-    /// Template driver that fills in the data for each task; empty if it is no template.
+    /// Returns the driver that expands the data for each task, or an empty string if the data is not a template.
     fn template_driver(&self) -> &str;
-    /// This one with the labels of `wanted`. The error names what else is to change: nothing else may.
+    /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as the error.
     fn relabeled(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
-    /// Names of the services that use it.
+    /// Returns the names of the services that use the object.
     fn users(view: &View, id: &str) -> Vec<String>;
 }
 
@@ -41,7 +41,7 @@ macro_rules! secret_or_config {
                 let (mut new, mut desired) =
                     (self.clone(), desired.spec.clone().unwrap_or_default());
                 let spec = new.spec.get_or_insert_default();
-                // Clients that only label it send no data, because answers to them may have none.
+                // Label-only updates may omit the data, because responses can have it redacted.
                 if desired.data.is_empty() {
                     desired.data.clone_from(&spec.data);
                     if desired.template_driver.is_empty() {
@@ -79,7 +79,7 @@ macro_rules! secret_or_config {
 secret_or_config!(Secret, limits::SECRET_BYTES, services_using_secret, secrets, secret_id);
 secret_or_config!(Config, limits::CONFIG_BYTES, services_using_config, configs, config_id);
 
-/// Stores a new one, which `make` builds for its id.
+/// Validates and stores the object that `build` creates for a new ID.
 pub async fn create<T: SecretOrConfig>(
     context: &ControlContext,
     build: impl FnOnce(String) -> T,
@@ -99,7 +99,7 @@ pub async fn create<T: SecretOrConfig>(
 }
 
 fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
-    let missing = || ApiError::Invalid(format!("a {} needs a name", T::NOUN));
+    let missing = || ApiError::Invalid(format!("{} name must be provided", T::NOUN));
     let (annotations, data) = new.parts().ok_or_else(missing)?;
     name::validate_file(&annotations.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
     if data.is_empty() || data.len() >= T::MAX_DATA_BYTES {
@@ -117,31 +117,31 @@ fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
     match new.template_driver() {
         "" => Ok(()),
         template::DRIVER => {
-            template::check_data(data).map_err(|e| invalid(format!("the data is no template: {e}")))
+            template::check_data(data).map_err(|e| invalid(format!("invalid template: {e}")))
         }
         other => {
-            Err(invalid(format!("unknown template driver {other}: want {}", template::DRIVER)))
+            Err(invalid(format!("unknown template driver {other}: expected {}", template::DRIVER)))
         }
     }
 }
 
-/// Replaces the labels; nothing else may change.
+/// Replaces the labels. All other fields are immutable.
 pub async fn update<T: SecretOrConfig>(
     context: &ControlContext,
     id: &str,
     version: Option<Version>,
     desired: Option<T>,
 ) -> Result<T, ApiError> {
-    let missing = || ApiError::Invalid(format!("the update of {} {id} carries no spec", T::NOUN));
+    let missing = || ApiError::Invalid(format!("{} {id}: spec must be provided", T::NOUN));
     let desired = desired.ok_or_else(missing)?;
     context
         .update_object(id, |tx| {
             let stored = tx.view().resolve::<T>(id)?;
-            // Whether the data is another one tells what it is.
+            // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
             let mut new = stored.relabeled(&desired).map_err(|differences| {
                 ApiError::Invalid(format!(
-                    "{} {}: only updates to labels are allowed, not to its {}",
+                    "{} {}: only updates to labels are allowed; cannot change {}",
                     T::NOUN,
                     stored.name(),
                     differences.join(" and ")
@@ -155,7 +155,7 @@ pub async fn update<T: SecretOrConfig>(
         .await
 }
 
-/// Removes it unless a service uses it.
+/// Removes the object unless a service uses it.
 pub async fn remove<T: SecretOrConfig>(
     context: &ControlContext,
     reference: &str,

@@ -1,4 +1,4 @@
-//! Services: created, changed, rolled back and removed. Their tasks follow in `reconcile`.
+//! Service handlers: create, update, roll back and remove. `reconcile` manages the tasks.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +33,7 @@ pub async fn create(
     Ok(CreateServiceResponse { service: services.pop(), warnings })
 }
 
-/// Changes several services in one transaction. Conflicts between services are checked at its end, so two services may
-/// exchange ports.
+/// Applies several service changes in one transaction. Conflicts are checked after all changes, so two services can swap ports.
 pub async fn batch_update(
     context: &ControlContext,
     request: BatchUpdateServicesRequest,
@@ -70,7 +69,7 @@ pub async fn batch_update(
         ids.iter().try_for_each(|id| ports::check_conflicts(&before, tx.view(), id))?;
         Ok(ids)
     });
-    // An earlier attempt of the same request may have made the change.
+    // An earlier attempt of this request may have already committed the change.
     let ids = commit.await?.unwrap_or(references);
     let view = context.store.view();
     let resolved = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
@@ -81,7 +80,7 @@ pub async fn batch_update(
     Ok(BatchUpdateServicesResponse { services, warnings })
 }
 
-/// Validates a new service as far as that is possible without the store.
+/// Builds a new service, running the validation that does not require the store.
 fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, ApiError> {
     validate::registry_auth(request.registry_auth.as_ref())?;
     Ok(Service {
@@ -92,8 +91,8 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
     })
 }
 
-/// Returns a requested spec as it is stored: with ids, and with the settings that the client's role
-/// requires. `stored` is the service that it updates.
+/// Converts a requested spec to its stored form: resolves names to IDs and applies the settings required by the client's
+/// role. `stored` is the service being updated.
 fn admit(
     context: &ControlContext,
     view: &View,
@@ -144,7 +143,7 @@ pub async fn list(
     Ok(ListServicesResponse { services: services.iter().map(to_response).collect(), counts })
 }
 
-/// Copies all but the former specs, which are most of it, and the credentials.
+/// Copies a service without its credentials and its history, which accounts for most of its size.
 fn without_history(service: &Service) -> Service {
     Service {
         id: service.id.clone(),
@@ -185,7 +184,7 @@ pub async fn update(
     Ok(UpdateServiceResponse { service: services.pop(), warnings })
 }
 
-/// A change of one service.
+/// A validated update of one service.
 struct Update {
     request: UpdateServiceRequest,
     /// The new spec; `None` for a rollback.
@@ -204,7 +203,8 @@ impl Update {
         Ok(Update { request, spec })
     }
 
-    /// Whether the service is already as the update asks for. An update that was paused goes on when its spec is written again.
+    /// Returns whether the service already matches the update. Rewriting the spec of a paused update resumes it, so that
+    /// is not a no-op.
     fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let Some(spec) = &self.spec else { return Ok(false) };
         let stored = view.resolve::<Service>(&self.request.service_id)?;
@@ -212,7 +212,7 @@ impl Update {
         Ok(is_same && !stored.is_update_paused())
     }
 
-    /// Returns the service's id.
+    /// Applies the update and returns the service ID.
     fn execute(
         &self,
         context: &ControlContext,
@@ -224,9 +224,9 @@ impl Update {
         let auth = &self.request.registry_auth;
         let spec = self.spec.clone().map(|spec| admit(context, tx.view(), Some(&stored), spec));
         let mut changed = match spec.transpose()? {
-            // New credentials for an unchanged spec replace no task and add no version.
+            // New credentials with an unchanged spec do not replace tasks or create a revision.
             Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
-                // An update that was paused goes on, as missing credentials may have been the reason.
+                // Resume a paused update, which may have failed because of missing credentials.
                 let status = stored.update_status.clone().filter(|_| !stored.is_update_paused());
                 Service { update_status: status, ..stored }
             }
@@ -244,7 +244,7 @@ impl Update {
     }
 }
 
-/// Ids of the services that are already as their updates ask for.
+/// Returns the IDs of services that already match their updates.
 pub fn unchanged(
     context: &ControlContext,
     view: &View,
@@ -259,7 +259,7 @@ pub fn unchanged(
     Ok(unchanged)
 }
 
-/// Refuses what the cluster gives to no service.
+/// Rejects host access if the cluster forbids it.
 fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let container = task.and_then(|task| task.container.as_ref());
@@ -270,12 +270,11 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     }
     let (name, requested) = (service.spec_name(), requested.join(", "));
     Err(ApiError::Invalid(format!(
-        "service {name}: {requested}: this cluster allows it to no service (see 'update \
-         --allow-privileged')"
+        "service {name}: {requested}: not allowed in this cluster (see 'update --allow-privileged')"
     )))
 }
 
-/// Refuses fields that managers of an older release would lose.
+/// Rejects fields that managers running an older release would drop.
 fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     let task_features = service
         .spec
@@ -286,7 +285,7 @@ fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
     crate::feature_gate::require_support(view, task_features.chain(auth))
 }
 
-/// Removes a service. A pass then removes its tasks.
+/// Removes a service. The reconciler then removes its tasks.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveServiceRequest,
@@ -301,7 +300,7 @@ fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
 }
 
 fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
-    spec.ok_or_else(|| ApiError::Invalid("a service needs a spec".into()))
+    spec.ok_or_else(|| ApiError::Invalid("service spec must be provided".into()))
 }
 
 fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
@@ -332,7 +331,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     Ok(service)
 }
 
-/// Starts a changed job again. A job with a schedule waits for its next time unless the user forces a run.
+/// Reruns an updated job. A scheduled job waits for its next run unless the update is forced.
 fn rerun(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, time: i64) {
     let forced = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
     let scheduled = after.schedule.is_some() || before.schedule.is_some();
@@ -344,8 +343,8 @@ fn rerun(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, time:
     }
 }
 
-/// Rolls back to the version of this number. For 0 the present spec and the previous one change places, so that a second
-/// rollback undoes the first.
+/// Rolls back to revision `number`. If `number` is 0, swaps the current and previous specs, so a second rollback undoes
+/// the first.
 fn roll_back(
     context: &ControlContext,
     tx: &Transaction,
@@ -359,7 +358,7 @@ fn roll_back(
         0 => service.previous_spec.clone().ok_or_else(|| "does not have a previous spec".into()),
         _ => revision::spec(&service, number),
     };
-    // Secrets or networks of the former spec may have been removed.
+    // Secrets or networks referenced by the target spec may have been removed.
     let target = admit(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
@@ -384,13 +383,13 @@ fn roll_back(
     Ok(service)
 }
 
-/// The parts of a spec whose change replaces tasks.
+/// Returns the parts of a spec that require replacing tasks when changed.
 fn template(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
     Some((spec.task.as_ref()?, spec.endpoint.as_ref()))
 }
 
-/// A task counts as running while it is meant to run, runs, and its node is there. A job's tasks count as completed if they
-/// are of its newest run.
+/// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
+/// Only tasks of a job's latest run count as completed.
 pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
     let iteration = service.latest_run().map_or(0, |run| run.iteration);
     let mut counts = ServiceCounts::default();
@@ -417,8 +416,7 @@ pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
     counts
 }
 
-/// Counts the nodes of a global service: those that accept a task, and those that keep one although they accept no new
-/// ones.
+/// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one of its tasks.
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let is_live = |t: &&Task| t.should_run() && !t.is_terminal();

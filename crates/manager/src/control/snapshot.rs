@@ -1,4 +1,4 @@
-//! Streams a snapshot of the whole state to an operator. It contains every change that was acknowledged before the call.
+//! Streams a snapshot of the full state to a client. The snapshot includes every write acknowledged before the request.
 
 use std::pin::Pin;
 
@@ -13,17 +13,17 @@ use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::cluster_keys::ManagerKeys;
 
-/// Pieces that wait for a slow client.
+/// Number of chunks buffered for a slow client.
 const BUFFERED_CHUNKS: usize = 2;
 
-/// The snapshot service.
+/// Implementation of the snapshot gRPC service.
 pub struct SnapshotService {
     replica: Replica,
     clock: Clock,
 }
 
 impl SnapshotService {
-    /// Saves what `replica` holds.
+    /// Creates a service that snapshots `replica`.
     pub fn new(replica: Replica, clock: Clock) -> Self {
         Self { replica, clock }
     }
@@ -54,7 +54,7 @@ impl snapshots_server::Snapshots for SnapshotService {
 
 type Sender = mpsc::Sender<Result<SnapshotChunk, Status>>;
 
-/// Ends early when the client is gone.
+/// Encodes and sends the snapshot. Stops early if the client disconnects.
 fn send(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
     let mut size_bytes = 0;
     let result = write_archive(view, metadata, key, |chunk| {
@@ -70,7 +70,7 @@ fn send(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8; 32]) {
     };
     let last = match result {
         Ok(()) => Ok(SnapshotChunk { data: Vec::new(), info: Some(info) }),
-        Err(error) => Err(Status::internal(format!("save the snapshot: {error}"))),
+        Err(error) => Err(Status::internal(format!("failed to save snapshot: {error}"))),
     };
     let _ = sender.blocking_send(last);
 }

@@ -1,4 +1,4 @@
-//! The calls that list and configure stack quotas. `operator::quota` enforces them.
+//! Handlers that list and configure stack quotas. `operator::quota` enforces them.
 
 use swarm_api::*;
 
@@ -52,7 +52,7 @@ pub async fn remove(
     commit.await.map(|_| RemoveStackQuotaResponse {})
 }
 
-/// Names a quota in errors and audit events.
+/// Returns the quota's display name for errors and audit events.
 pub fn subject(stack: &str) -> String {
     if stack.is_empty() { "default quota".to_owned() } else { format!("quota {stack}") }
 }

@@ -1,4 +1,4 @@
-//! Tasks. Users can list them and connect them to networks; everything else about tasks is decided by `reconcile`.
+//! Task handlers. Clients can list tasks and connect them to networks; `reconcile` manages all other task state.
 
 pub mod connect;
 pub mod find;
@@ -30,7 +30,7 @@ pub async fn list(
             && (!request.up_to_date || is_up_to_date(&view, task))
             && matches_filter(&filter, task)
     };
-    // Clients ask for those of a service or of a node several times a second: they must not pay for the others.
+    // Clients poll by service or node several times per second, so use the indexes instead of scanning all tasks.
     let candidates: Box<dyn Iterator<Item = &Task>> = if !services.is_empty() {
         Box::new(services.iter().flat_map(|service| view.tasks_of_service(service)))
     } else if !nodes.is_empty() {
@@ -41,7 +41,7 @@ pub async fn list(
     Ok(ListTasksResponse { tasks: candidates.filter(is_match).cloned().collect() })
 }
 
-/// A task has the labels of its service.
+/// Returns whether the task matches `filter`. Tasks inherit their service's labels.
 fn matches_filter(filter: &filter::Filter<'_>, task: &Task) -> bool {
     if filter.is_empty() {
         return true;
@@ -57,7 +57,7 @@ pub async fn get(
     request: GetTaskRequest,
 ) -> Result<GetTaskResponse, ApiError> {
     let view = context.view().await?;
-    // Ids have no dots.
+    // IDs never contain dots.
     let task = match request.task.contains('.') {
         true => find::task(&view, &request.task)?,
         false => view.resolve::<Task>(&request.task)?,
@@ -65,7 +65,7 @@ pub async fn get(
     Ok(GetTaskResponse { task: Some(task.clone()) })
 }
 
-/// Resolves names to ids. A full id is accepted even if its object was removed, because tasks of it may still exist.
+/// Resolves names to IDs. The full ID of a removed object is accepted because its tasks may still exist.
 fn resolve_ids<T: Stored>(view: &View, references: &[String]) -> Result<Vec<String>, ApiError> {
     filter::check_count(&format!("{} references", T::NOUN), references.len(), filter::MAX_VALUES)?;
     let resolve = |reference: &String| match view.resolve::<T>(reference) {

@@ -20,7 +20,7 @@ mod placement;
 mod requests;
 mod services;
 
-/// The API of a swarm with a cluster object and an ingress network.
+/// Returns a context for a swarm with a cluster object and an ingress network.
 async fn context() -> ControlContext {
     let store = Store::standalone();
     let named = |name: &str| Some(Annotations { name: name.into(), ..Annotations::default() });
@@ -44,7 +44,7 @@ async fn context() -> ControlContext {
     ControlContext::new(store, Managers::Standalone, clock)
 }
 
-/// The context of a call under this id.
+/// Returns a context for the RPC `call` with the given request ID.
 fn with_request_id(context: &ControlContext, call: &str, id: &str) -> ControlContext {
     let mut request = Request::new(());
     request.metadata_mut().insert(request_id::HEADER, id.parse().unwrap());
@@ -131,17 +131,17 @@ async fn only_secret_labels_are_mutable() {
     labeled.annotations.as_mut().unwrap().labels.insert("tier".into(), "db".into());
     let updated = secret::update(&context, update(labeled.clone())).await.unwrap().secret.unwrap();
     assert_eq!(updated.spec, Some(labeled.clone()));
-    // Based on a version that is not the newest any more.
+    // The request is now based on an outdated version.
     let error = secret::update(&context, update(labeled.clone())).await.unwrap_err();
     assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
     labeled.data = b"other".to_vec();
     let error = secret::update(&context, update(labeled.clone())).await.unwrap_err();
-    let expected = "secret password: only updates to labels are allowed, not to its data";
+    let expected = "secret password: only updates to labels are allowed; cannot change data";
     assert_eq!(error.to_string(), expected);
     labeled.data.clear();
     labeled.template_driver = template::DRIVER.into();
     let error = secret::update(&context, update(labeled)).await.unwrap_err();
-    assert!(error.to_string().ends_with("not to its template driver"), "{error}");
+    assert!(error.to_string().ends_with("cannot change template driver"), "{error}");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn label_update_preserves_template_driver() {
     assert_eq!(updated.spec, Some(expected.clone()));
     let plain = ConfigSpec { template_driver: String::new(), ..expected };
     let error = config::update(&context, update(plain)).await.unwrap_err();
-    assert!(error.to_string().ends_with("not to its template driver"), "{error}");
+    assert!(error.to_string().ends_with("cannot change template driver"), "{error}");
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn internal_writes_do_not_invalidate_client_version() {
     let request = UpdateNetworkRequest { network_id: network.id, version, spec: Some(spec) };
     let updated = network::update(&context, request.clone()).await.unwrap().network.unwrap();
     assert_eq!(updated.vni, 4097);
-    // Now something else is wanted than what the client saw.
+    // The spec has now changed since the client read it.
     let error = network::update(&context, request).await.unwrap_err();
     assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
 }
@@ -218,7 +218,7 @@ async fn rejects_spare_manager_settings_out_of_range() {
         cluster::update(&context, request).await.map_err(|error| error.to_string())
     };
     assert!(update(3, 60).await.is_ok());
-    assert!(update(32, 60).await.unwrap_err().ends_with("want 0 to 31"));
+    assert!(update(32, 60).await.unwrap_err().ends_with("expected 0 to 31"));
     assert!(update(3, 9).await.unwrap_err().contains("at least 10s"));
 }
 
@@ -237,7 +237,7 @@ async fn labels_count_toward_object_size_limit() {
         config::create(&context, CreateConfigRequest { spec: Some(config) }).await.err(),
         network::create(&context, CreateNetworkRequest { spec: Some(network) }).await.err(),
     ] {
-        assert!(error.unwrap().to_string().ends_with("more than the 1048576 allowed"));
+        assert!(error.unwrap().to_string().ends_with("exceeds the limit of 1048576"));
     }
 }
 
@@ -279,7 +279,7 @@ async fn networks_are_encrypted_unless_disabled() {
             Ok(created) => assert_eq!(created.network.map(|n| n.is_encrypted()), encrypted),
             Err(error) => {
                 assert_eq!(encrypted, None);
-                assert!(error.to_string().contains("encrypted=no is neither"), "{error}");
+                assert!(error.to_string().contains("invalid option encrypted=no"), "{error}");
             }
         }
     }

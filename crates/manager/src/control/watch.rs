@@ -1,6 +1,6 @@
-//! Streams changes to clients, for progress bars and events. Objects are redacted as in any answer.
+//! Streams store changes to clients, for progress output and events. Objects are redacted as in other responses.
 //!
-//! Nothing is stored per client: one that falls behind is told to read everything again.
+//! No per-client backlog is stored: a client that falls behind must resync.
 
 use std::pin::Pin;
 
@@ -15,19 +15,19 @@ use crate::identity::authorize::calling_client;
 use crate::raft::managers::Managers;
 use crate::raft::replica_read::ReplicaRead;
 
-/// Most selectors of one watch. Following a stack takes two for each service.
+/// Maximum number of selectors per watch. Watching a stack requires two per service.
 const MAX_SELECTORS: usize = 8192;
 /// Memory charged to the caller for each selector, in bytes. A decoded selector is much larger than an encoded one.
 const SELECTOR_BYTES: usize = 256;
 
-/// The watch service.
+/// Implementation of the watch gRPC service.
 pub struct WatchService {
     store: Store,
     managers: Managers,
 }
 
 impl WatchService {
-    /// Watches `store`, from the newest version that `managers` knows.
+    /// Creates a watch service for `store`, using `managers` for read barriers.
     pub fn new(store: Store, managers: Managers) -> Self {
         Self { store, managers }
     }
@@ -57,12 +57,12 @@ impl watch_server::Watch for WatchService {
 struct Watcher {
     subscription: Subscription,
     include_previous: bool,
-    /// Who watches, if it is a client.
+    /// The watching API client, if any.
     client: Option<ApiClient>,
     initial: Option<WatchMessage>,
 }
 
-/// The first message has no events: it tells after which version the watcher sees everything.
+/// Returns the change stream. The first message has no events and contains the version from which the stream is complete.
 fn watch(
     store: &Store,
     request: WatchRequest,
@@ -112,7 +112,8 @@ fn selector(requested: WatchSelector) -> Selector {
     Selector { kind, id, service_id, node_id, ..Selector::default() }
 }
 
-/// `None` for a network that was already reported as removed, and was only kept for its last tasks.
+/// Converts a change to an event. Returns `None` for audit batches hidden from the client, and for networks already
+/// reported as removed.
 fn event(
     change: &Change,
     include_previous: bool,
@@ -184,6 +185,6 @@ mod tests {
         let next = messages.next().await.unwrap().unwrap();
         assert!(next.version == 3 && next.events.len() == 1);
         let initial = Box::pin(watch(&store, request(Kind::Config, 9), None)).next().await;
-        assert!(initial.unwrap().unwrap().resync, "a version that is not here");
+        assert!(initial.unwrap().unwrap().resync, "unknown version should trigger a resync");
     }
 }

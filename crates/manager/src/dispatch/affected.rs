@@ -1,5 +1,5 @@
-//! Which nodes a commit concerns, and which parts of their assignments it may have changed. When one task changes, only the
-//! nodes on its networks look at its service; all others do nothing.
+//! Determines which nodes a commit affects and which parts of their assignments may have changed. When a task changes,
+//! only the nodes on its networks recompute its service's endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,28 +11,28 @@ use super::endpoint::{ingress, is_ready, is_routable, is_starting, networks_of};
 use super::peer_list;
 use crate::dispatch::lease;
 
-/// The objects and nodes that a burst of commits concerns.
+/// Objects and nodes affected by a batch of commits.
 #[derive(Debug, Default)]
 pub(super) struct Affected {
-    /// Nodes whose own things changed.
+    /// Nodes with changes to their tasks or task dependencies.
     local: BTreeSet<String>,
-    /// Tasks that need nothing else, by node.
+    /// Changed tasks that have no dependencies, keyed by node.
     tasks: BTreeMap<String, BTreeSet<String>>,
-    /// Nodes with a singleton more or less.
+    /// Nodes that gained or lost a singleton task.
     leased: BTreeSet<String>,
-    /// Nodes whose networks changed.
+    /// Nodes with changed network attachments.
     all: BTreeSet<String>,
     all_local: bool,
     peers: BTreeSet<String>,
-    /// Services, with the networks where it matters.
+    /// Changed services, each with its affected networks.
     services: BTreeMap<String, BTreeSet<String>>,
-    /// Nodes whose session message changed.
+    /// Nodes with a changed session message.
     sessions: BTreeSet<String>,
     all_sessions: bool,
 }
 
 impl Affected {
-    /// Notes a change. `view` is the store at or after it.
+    /// Records a change. `view` must include the change.
     pub(super) fn record(&mut self, view: &View, change: &Change) {
         if let Some(task) = change.object::<Task>() {
             self.record_task(view, task, change.action, change.old());
@@ -40,7 +40,7 @@ impl Affected {
             let versions = [Some(service), change.old()].into_iter().flatten();
             self.mark_service(&service.id, versions.flat_map(|s| networks_of(view, s)));
             let differs = |old: &Service| old.registry_auth != service.registry_auth;
-            // Nodes forget those of a removed service at once: its tasks lead nobody to them later.
+            // Revoke a removed service's credentials immediately; later task changes no longer reference them.
             let is_removed = change.action == Action::Removed && service.registry_auth.is_some();
             if is_removed || change.old().is_some_and(differs) {
                 self.local.extend(view.tasks_of_service(&service.id).map(|t| t.node_id.clone()));
@@ -52,11 +52,11 @@ impl Affected {
             let secrets = |c: &Cluster| c.keys.as_ref().map(|c| c.tunnel_secrets.clone());
             self.all_local |= change.old().and_then(secrets) != secrets(cluster);
         } else {
-            // One that is removed stays as it is for those who are still in it.
+            // A network pending deletion is unchanged for the tasks still attached to it.
             let network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
             let is_file =
                 change.object::<Secret>().is_some() || change.object::<Config>().is_some();
-            // New ones are not in use yet.
+            // Newly created objects are not in use yet.
             self.all_local |= (network || is_file) && change.action == Action::Updated;
         }
     }
@@ -87,7 +87,7 @@ impl Affected {
         let after = Some(routing_state(task)).filter(|(routable, ..)| *routable && !removed);
         if before != after {
             self.mark_task(task);
-            // Also where it was before.
+            // Also update the task's previous networks.
             let previous = old.filter(|old| old.networks != task.networks);
             previous.into_iter().for_each(|old| self.mark_task(old));
         }
@@ -97,7 +97,7 @@ impl Affected {
         self.mark_service(&task.service_id, task.networks.iter().map(|a| a.network_id.clone()));
     }
 
-    /// Notes a service for the nodes on these networks. Where there are none, it is nobody's concern.
+    /// Marks a service as changed for the nodes on `networks`. Has no effect if `networks` is empty.
     fn mark_service(&mut self, service_id: &str, networks: impl Iterator<Item = String>) {
         let mut networks = networks.peekable();
         if networks.peek().is_some() {
@@ -130,7 +130,7 @@ impl Affected {
         }
     }
 
-    /// The only nodes that it may concern; `None` if that may be any.
+    /// Returns the affected nodes, or `None` if any node may be affected.
     pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
         let affects_all = self.all_local || self.all_sessions;
         if affects_all || !self.services.is_empty() || !self.peers.is_empty() {
@@ -140,7 +140,7 @@ impl Affected {
         Some(sets.into_iter().flatten().chain(self.tasks.keys()).collect())
     }
 
-    /// What must be looked at for this node.
+    /// Returns the scope of assignments to recompute for this node.
     pub(super) fn scope_for(&self, view: &View, node_id: &str) -> Scope {
         if self.all.contains(node_id) {
             return Scope::all();
@@ -162,13 +162,13 @@ impl Affected {
         }
     }
 
-    /// Whether this node's session message may have changed.
+    /// Returns whether this node's session message may have changed.
     pub(super) fn affects_session(&self, node_id: &str) -> bool {
         self.all_sessions || self.sessions.contains(node_id)
     }
 }
 
-/// What other nodes are told of the node's guests.
+/// Returns the container attachment state that is visible to other nodes.
 fn attachment_state(node: &Node) -> (bool, &[ContainerAttachment]) {
     (node.is_down(), &node.container_attachments)
 }

@@ -1,5 +1,6 @@
-//! All that one node must know, as a pure function of the view: its tasks and what they need, its networks and the services
-//! on them. Computed whole for a new stream and in parts when something changes. `peer_list` has what it is told of other nodes.
+//! Computes a node's assignments as a pure function of the view: its tasks and their dependencies, its networks, and the
+//! services on these networks. A new stream receives the full set; later changes recompute only the affected scope.
+//! `peer_list` handles information about other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,38 +13,38 @@ use swarm_raft_store::View;
 
 use super::endpoint::{Endpoints, ingress};
 
-/// What an assignment is about. The order is that in which an agent can use them: a task comes after all it needs.
+/// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
-    /// Secret id.
+    /// Secret ID.
     Secret(String),
-    /// Config id.
+    /// Config ID.
     Config(String),
-    /// Credentials that a service's image is pulled with, by service id.
+    /// Registry credentials for a service's image, by service ID.
     RegistryAuth(String),
-    /// The secrets that all encrypted networks share.
+    /// Secrets shared by all encrypted networks.
     Tunnel,
-    /// Network id.
+    /// Network ID.
     Network(String),
-    /// Service id and network id.
+    /// Service ID and network ID.
     Endpoint(String, String),
-    /// Task id.
+    /// Task ID.
     Task(String),
 }
 
-/// Which of a node's assignments may have changed.
+/// The subset of a node's assignments that may have changed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Scope {
     pub(super) all: bool,
-    /// Its tasks, their secrets and configs, its networks and what those share.
+    /// The node's tasks, secrets, configs, networks and tunnel secrets.
     pub(super) local: bool,
-    /// It may have got its first singleton, or lost its last one.
+    /// Whether the node may have gained its first singleton or lost its last.
     pub(super) leased: bool,
-    /// Tasks that need nothing else.
+    /// Tasks without dependencies.
     pub(super) tasks: BTreeSet<String>,
     /// Endpoints of these services.
     pub(super) services: BTreeSet<String>,
-    /// The other nodes.
+    /// Whether the peer list may have changed.
     pub(super) peers: bool,
 }
 
@@ -79,12 +80,12 @@ impl Scope {
     }
 }
 
-/// All assignments of the node.
+/// Returns all assignments of the node.
 pub fn assignments_of(view: &View, node_id: &str) -> BTreeMap<Key, Assignment> {
     assignments_in_scope(view, &mut Endpoints::default(), node_id, &Scope::all())
 }
 
-/// The assignments of the node that `part` covers. `endpoints` may be of any view, and are of this one afterwards.
+/// Returns the node's assignments within `scope`. Advances the `endpoints` cache to `view`.
 pub(super) fn assignments_in_scope(
     view: &View,
     endpoints: &mut Endpoints,
@@ -113,7 +114,7 @@ pub(super) fn assignments_in_scope(
     assignments
 }
 
-/// Networks that the node must realise: where it has an address, and those of its live tasks.
+/// Returns the networks that the node must set up: its own attachments, the networks of its live tasks, and ingress.
 pub(super) fn networks_of(view: &View, node: &Node) -> BTreeSet<String> {
     let attached = node.attachments.iter().map(|a| &*a.network_id);
     let live = view.tasks_of_node(&node.id).filter(|t| !t.is_terminal());
@@ -167,7 +168,7 @@ fn add_task(task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
     }
 }
 
-/// The credentials that the task's image is pulled with.
+/// Adds the registry credentials for the task's image.
 fn add_registry_auth(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
     let Some(auth) = registry_auth(view, task) else { return };
     let service_id = task.service_id.clone();
@@ -181,8 +182,8 @@ fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
     view.get::<Service>(&task.service_id)?.registry_auth.as_ref()
 }
 
-/// Whether the task needs no secrets, configs and credentials, and no networks but those that its node stays in whatever
-/// becomes of it.
+/// Returns whether the task needs no secrets, configs or credentials, and uses only networks that its node is already
+/// attached to.
 pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let mounts = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
@@ -193,7 +194,7 @@ pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
         && task.networks.iter().all(|network| is_attached(&network.network_id))
 }
 
-/// The secrets and configs that the task mounts, and no others.
+/// Adds only the secrets and configs that the task mounts.
 fn add_secrets_and_configs(view: &View, task: &Task, assignments: &mut BTreeMap<Key, Assignment>) {
     let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
     for id in container.secrets.iter().map(|r| &r.secret_id) {
@@ -235,7 +236,7 @@ fn wrap(item: assignment::Item) -> Assignment {
     Assignment { item: Some(item) }
 }
 
-/// An assignment with nothing but its key, for a removal.
+/// Returns an assignment that contains only its key, for a removal.
 pub(super) fn key_only(key: &Key) -> Assignment {
     use assignment::Item;
     wrap(match key.clone() {

@@ -1,4 +1,4 @@
-//! Waits until no node leads new connections to a task that is to stop.
+//! Waits until no node routes new connections to a task that is being stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::Shared;
 use super::assignments::{Scope, networks_of};
 use super::session::Session;
 
-/// How often the state of a node is looked at that has no session.
+/// Poll interval for a node that has no session.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns once every node on the task's networks has applied what the store says of its service now. Also a node that has
-/// no session is waited for, until it is declared down: its daemon restarts, or has yet to find a new leader, and meanwhile
-/// its tables lead people where they did before.
+/// Waits until every node on the task's networks has applied the current state of its service. Also waits for nodes
+/// without a session until they are marked down, because their forwarding tables remain active while the daemon restarts
+/// or searches for a new leader.
 ///
 /// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
 pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &AwaitDrainedRequest) {
@@ -37,7 +37,7 @@ pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &Await
     join_all(affected.map(|node| wait_applied(shared, node, &scope))).await;
 }
 
-/// Whatever the feed has told the node so far: it looks at the service now, and says when it is done.
+/// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
 async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
         if session.wait_settled(session.touch(scope.clone())).await {
@@ -46,7 +46,7 @@ async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
     }
 }
 
-/// The node's session, as soon as it has one that has not ended; none when the node is down or removed.
+/// Waits for the node to have an active session. Returns `None` if the node is down or removed.
 async fn wait_for_session(shared: &Shared, node_id: &str) -> Option<Arc<Session>> {
     loop {
         let session = shared.sessions.get(node_id).filter(|s| !s.closed.is_cancelled());

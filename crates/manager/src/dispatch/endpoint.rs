@@ -1,5 +1,4 @@
-//! What nodes are told of a service: its addresses, names and backends on each network. It is the same for every node, and
-//! computed once for all of them.
+//! Service endpoint assignments: addresses, names and backends per network. They are identical for all nodes and computed once.
 
 mod attachments;
 
@@ -13,24 +12,24 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
-/// Hexadecimal digits of a container's id.
+/// Length of a container ID in hexadecimal digits.
 const ID_DIGITS: usize = 64;
 
-/// The endpoints of services that were asked for, as of one view. A thousand agents that come to a new leader ask for the
-/// same; each of them would read every task of the cluster for it.
+/// Cache of service endpoints for one view. Without it, every agent that connects to a new leader would trigger a scan
+/// of all tasks.
 #[derive(Debug, Default)]
 pub(super) struct Endpoints {
     view: View,
-    /// Only of services that there are, or of which tasks have yet to stop.
+    /// Contains only existing services and removed services with running tasks.
     by_service: HashMap<String, Arc<[EndpointAssignment]>>,
-    /// Ids of removed services of which tasks may have yet to stop.
+    /// IDs of removed services that may still have running tasks.
     removed_services: BTreeSet<String>,
-    /// Ids of the nodes that have guests.
+    /// IDs of nodes with attached containers.
     hosts: BTreeSet<String>,
 }
 
 impl Endpoints {
-    /// Goes on to another view, and forgets what is different there. Costs as much as has changed.
+    /// Advances to `view` and invalidates changed entries. The cost is proportional to the number of changes.
     pub(super) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         self.track_removed_services(&before);
@@ -55,7 +54,7 @@ impl Endpoints {
                 let id = old.or(new).map_or("", |node| &node.id);
                 view.tasks_of_node(id).for_each(|task| self.invalidate(&task.service_id));
             }
-            // Its guests may be others.
+            // The node's attached containers may have changed.
             old.or(new).iter().for_each(|node| self.invalidate(&node.id));
         }
     }
@@ -81,15 +80,15 @@ impl Endpoints {
         }
     }
 
-    /// Ids of the nodes that have guests: each stands for them as a service does for its tasks.
+    /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of these containers.
     pub(super) fn hosts(&self) -> impl Iterator<Item = String> + use<> {
         self.hosts.clone().into_iter()
     }
 
-    /// Ids of removed services of which tasks have yet to stop.
+    /// Returns the IDs of removed services that still have running tasks.
     pub(super) fn removed_services(&mut self) -> Vec<String> {
         let view = &self.view;
-        // Also those of a node that cannot be heard: it may be back before they are given up.
+        // Include tasks on unreachable nodes, which may recover before the tasks are orphaned.
         let live = |id: &String| view.tasks_of_service(id).any(|task| !task.is_terminal());
         self.removed_services.retain(live);
         self.removed_services.iter().cloned().collect()
@@ -99,7 +98,7 @@ impl Endpoints {
         self.by_service.remove(service_id);
     }
 
-    /// The service on each of its networks, or the node's guests on theirs.
+    /// Returns the per-network endpoints of a service, or of a node's attached containers.
     pub(super) fn get(&mut self, service_id: &str) -> Arc<[EndpointAssignment]> {
         if let Some(cached) = self.by_service.get(service_id) {
             return Arc::clone(cached);
@@ -117,15 +116,15 @@ impl Endpoints {
     }
 }
 
-/// The service; a removed one as its newest task that has yet to stop was made from it. What such tasks speak with, and who
-/// speaks with them, finds everything where it was until they have ended.
+/// Returns the service. A removed service is reconstructed from its latest routable task, so that names and addresses
+/// keep working until its tasks have stopped.
 fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
     }
     let latest = view.tasks_of_service(service_id).filter(|task| is_routable(view, task)).last()?;
     let endpoint = latest.endpoint.clone().map(|mut endpoint| {
-        // Another service may have them by now.
+        // The ports may already belong to another service.
         endpoint.ports.clear();
         endpoint
     });
@@ -148,7 +147,7 @@ pub(crate) fn endpoints_of(view: &View, service: &Service) -> Vec<EndpointAssign
     {
         backends.entry(network_id.to_owned()).or_default().push(backend);
     }
-    // The store's order may change with any task: nodes would be told of a difference that is none.
+    // Sort so that changes in store order do not produce spurious updates.
     backends.values_mut().for_each(|b| b.sort_by(|a, b| a.task_id.cmp(&b.task_id)));
     let mut networks = networks_of(view, service);
     networks.extend(backends.keys().cloned());
@@ -207,7 +206,7 @@ fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
     scope.owned.iter().chain(granted.map(|granted| &granted.name)).cloned().collect()
 }
 
-/// The task on each network where it can be spoken with.
+/// Returns the task's backend on each network where it is reachable.
 fn backends_of<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
     let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
     let reachable = attached.filter(|_| is_routable(view, task));
@@ -229,8 +228,8 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
     }
 }
 
-/// By which its container is known besides the task's name: its short id, and the hostname that its service asks for. What the
-/// node says its hostname is does not count: it could answer for any name that containers on the network ask for.
+/// Returns the container's additional DNS names: its short ID and the hostname from the spec. The hostname reported by
+/// the node is ignored, because it would let the node claim any name on the network.
 fn names_of(view: &View, task: &Task) -> Vec<String> {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     let Some(container) = container else { return Vec::new() };
@@ -239,13 +238,14 @@ fn names_of(view: &View, task: &Task) -> Vec<String> {
     names
 }
 
-/// Of a container's id; nothing if the text is none: `db` and `cafe` have hexadecimal digits only, and are names.
+/// Returns the short form of a container ID, or an empty string if `text` is not a full ID. Names such as `db` and
+/// `cafe` are also hexadecimal.
 fn short_id(text: &str) -> &str {
     let is_id = text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_id { id::short(text) } else { "" }
 }
 
-/// The hostname that the service asks for, filled in as the node does; empty if it asks for none.
+/// Returns the spec's hostname with templates expanded as on the node, or an empty string if it is unset.
 fn hostname_of(view: &View, task: &Task) -> String {
     let configured = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let configured = configured.map_or("", |container| container.hostname.as_str());
@@ -274,8 +274,8 @@ fn hostname_of(view: &View, task: &Task) -> String {
         .unwrap_or_default()
 }
 
-/// On a node and not ended: its address means something. That of a task that was given up with its node does not: who
-/// still speaks with it is told so at once, instead of waiting until the node comes back or patience ends.
+/// Returns whether the task is assigned and not terminal, so its address is valid. A task abandoned with its down node
+/// is not routable, so that clients fail immediately instead of timing out.
 pub(super) fn is_routable(view: &View, task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
         && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))
@@ -285,8 +285,9 @@ fn is_node_down(view: &View, task: &Task) -> bool {
     view.get::<Node>(&task.node_id).is_none_or(Node::is_down)
 }
 
-/// Takes requests. A task that is to stop leaves here first: its agent stops it only afterwards. That of a removed service stays
-/// as long as it runs: no other takes over, and those that stop with it may have last words for it.
+/// Returns whether the task accepts requests. A task being stopped becomes unready first, and its agent stops it
+/// afterwards. Tasks of a removed service remain ready while running, because they have no replacement and other
+/// stopping tasks may still need them.
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
     let is_stopping = || task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
@@ -294,19 +295,20 @@ pub(super) fn is_ready(view: &View, task: &Task) -> bool {
         && !is_node_down(view, task)
 }
 
-/// Also one that is to stop: its names are for those who speak with it.
+/// Returns whether the task has a container. Includes stopping tasks, so that their names still resolve.
 fn has_container(view: &View, task: &Task) -> bool {
     (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
 }
 
-/// Its container has started, and is yet to be healthy or to listen. Programs that form a cluster find each other so.
+/// Returns whether the container has started but is not yet healthy or listening. Clustered applications use this state
+/// for peer discovery.
 pub(super) fn is_starting(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Starting
         && task.desired_state() < TaskState::Shutdown
         && !is_node_down(view, task)
 }
 
-/// Networks on which the service is known, whether or not it has tasks there.
+/// Returns the networks on which the service is registered, with or without tasks.
 pub(super) fn networks_of(view: &View, service: &Service) -> BTreeSet<String> {
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);

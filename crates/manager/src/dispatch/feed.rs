@@ -1,4 +1,4 @@
-//! Tells each session which commits concern its node. One task does it for all sessions, and joins the commits of a burst.
+//! Notifies each session of the commits that affect its node. A single task serves all sessions and coalesces bursts of commits.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use swarm_raft_store::{Lagged, Subscription};
 use super::Shared;
 use super::affected::Affected;
 
-/// Commits taken together; then the sessions are told.
+/// Maximum number of commits coalesced before sessions are notified.
 const MAX_COALESCED: usize = 1000;
 
-/// Sessions told in a row; then other tasks of the runtime may run, above all Raft.
+/// Number of sessions notified before yielding to other tasks, especially Raft.
 const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Runs until dropped.
@@ -45,8 +45,8 @@ async fn notify(shared: &Shared, changes: &Affected) {
         }
         let _ = session.touch(changes.scope_for(&view, &session.node_id));
     }
-    // Otherwise an old view with all its tasks would stay in memory until the next node asks. Whoever holds the lock now has
-    // just done the same.
+    // Advance the caches so that they do not retain an old view and all of its tasks. If the lock is held, its holder
+    // has just advanced them.
     if let Ok(mut common) = shared.common.try_lock() {
         let view = shared.store.view();
         common.endpoints.advance(&view);

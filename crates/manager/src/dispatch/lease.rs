@@ -1,5 +1,5 @@
-//! Leases of singletons: how long a node may run them after it was last heard, and from when on another may. The answers to
-//! heartbeats carry them, and `reconcile` waits until they end before it lets another node run the singleton.
+//! Singleton leases, which bound how long a node may run singletons after its last heartbeat. Heartbeat responses renew
+//! the lease, and `reconcile` waits for it to expire before starting the singleton on another node.
 
 use std::time::Duration;
 
@@ -8,32 +8,32 @@ use swarm_raft_store::View;
 
 use crate::raft::managers::Managers;
 
-/// Length of a lease, from a heartbeat on: another manager has time to take over and to be found.
+/// Lease duration, measured from a heartbeat. Long enough to elect and discover a new leader.
 pub(crate) const DURATION: Duration = Duration::from_secs(15);
-/// Added before another node may run the singleton: clocks drift, and ending a container takes time.
+/// Extra delay before another node may run the singleton, to allow for clock drift and container shutdown.
 pub(crate) const SKEW: Duration = Duration::from_secs(2);
 
-/// A node with a lease sends heartbeats at least this often, so that two answers may get lost before its lease ends.
+/// Maximum heartbeat period for a lease holder. Two responses can be lost before the lease expires.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether the node has singletons.
+/// Returns whether the node has singleton tasks.
 pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
     view.tasks_of_node(node_id).any(needs_lease)
 }
 
-/// The lease of a node that has just been heard and needs one; `None` if a majority does not say that this manager leads:
-/// another one may have declared the node down.
+/// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm leadership, because another
+/// leader may have marked the node down.
 pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration> {
     match managers.read_barrier().await {
         Ok(()) => Some(DURATION),
         Err(error) => {
-            tracing::warn!(node = node_id, %error, "could not renew the lease of its singletons");
+            tracing::warn!(node = node_id, %error, "failed to renew singleton lease");
             None
         }
     }
 }
 
-/// Whether the task is one that needs a lease while it runs.
+/// Returns whether the task needs a lease while it runs.
 pub(crate) fn is_singleton(task: &Task) -> bool {
     task.spec.as_ref().is_some_and(|s| s.singleton)
 }

@@ -1,4 +1,4 @@
-//! Which nodes are alive. A node that misses its heartbeats is declared down, but not before it had the time to find this leader.
+//! Node failure detection. A node that misses its heartbeats is marked down, after a grace period for discovering this leader.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,50 +10,50 @@ use tokio::time::Instant;
 
 use super::{DispatchError, Shared};
 
-/// Time between heartbeats where the cluster says nothing.
+/// Default heartbeat period.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
-/// Shortest period: below it, managers would do nothing but look for nodes that are down.
+/// Minimum heartbeat period. Shorter periods would overload managers with liveness checks.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
-/// Heartbeats per second that a leader takes: above a thousand nodes, each sends its own less often.
+/// Maximum heartbeats per second at the leader. The period increases for clusters above 1,000 nodes.
 const MAX_PER_SECOND: u32 = 1000;
-/// Heartbeats missed until a node is declared down.
+/// Number of missed heartbeats after which a node is marked down.
 const MAX_MISSED: u32 = 4;
-/// Additional time after a change of leader: agents first have to find the new one.
+/// Additional grace period for agents to discover a new leader.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
-/// What a node is granted that has closed its session: its daemon has ended, and its containers go on. It is back within this
-/// time if it was only started anew, on a busy host as well. A host that is lost closes nothing.
+/// Grace period for a node that closed its session. Its containers keep running, and a restarted daemon reconnects
+/// within this time even on a busy host. A failed host does not close its session.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
-/// How often per period the deadlines are looked at.
+/// Number of deadline checks per heartbeat period.
 const CHECKS_PER_PERIOD: u32 = 4;
 
-/// Time between heartbeats.
+/// Returns the heartbeat period.
 pub(super) fn period(view: &View) -> Duration {
     let spec = view.cluster().and_then(|c| c.spec.as_ref());
     let configured = or_default(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
     configured.max(MIN_PERIOD).max(min_period(view.count::<Node>()))
 }
 
-/// The shortest period for so many nodes.
+/// Returns the minimum heartbeat period for a cluster of this size.
 fn min_period(nodes: usize) -> Duration {
     Duration::from_secs(1) * u32::try_from(nodes).unwrap_or(u32::MAX) / MAX_PER_SECOND
 }
 
-/// How long a node counts as alive after it was heard of.
+/// Returns how long a node is considered alive after a heartbeat.
 pub(super) fn grace(view: &View) -> Duration {
     period(view) * MAX_MISSED
 }
 
-/// Declares silent nodes down until the store refuses for good.
+/// Marks unresponsive nodes down. Runs until the store fails permanently.
 pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     loop {
         let interval = period(&shared.store.view()) / CHECKS_PER_PERIOD;
         let due = Instant::now() + interval;
         tokio::time::sleep_until(due).await;
-        // If this manager was too busy to take heartbeats, the nodes get that time back.
+        // Extend the deadlines if this manager was too busy to process heartbeats.
         let late = due.elapsed();
         if late > interval {
-            tracing::warn!(?late, "this manager was too busy to check its nodes in time");
+            tracing::warn!(?late, "node liveness check was delayed; manager may be overloaded");
             shared.sessions.extend_for_stall(late, grace(&shared.store.view()));
             missing_since.values_mut().for_each(|since| *since += late);
         }
@@ -73,7 +73,7 @@ pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
     }
 }
 
-/// Nodes that should be there, and have had no session for too long.
+/// Returns nodes that are not marked down but have had no session for too long.
 fn missing_nodes(
     shared: &Shared,
     view: &View,
@@ -88,13 +88,13 @@ fn missing_nodes(
     let missing: Vec<&Node> = view.all::<Node>().filter(expected).collect();
     missing_since.retain(|id, _| missing.iter().any(|n| n.id == *id));
     let now = Instant::now();
-    // This leader's first look at a node is when its grace begins.
+    // The grace period starts when this leader first finds the node without a session.
     let mut since = |n: &Node| *missing_since.entry(n.id.clone()).or_insert(now);
     let overdue = missing.into_iter().filter(|n| now.duration_since(since(n)) >= limit(n));
     overdue.map(|n| n.id.clone()).collect()
 }
 
-/// Notes a state of the node, and since when it has it.
+/// Sets the node's state and message, and records the transition time.
 pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64) {
     let changes = node.state() != to;
     let status = node.status.get_or_insert_default();
@@ -105,8 +105,7 @@ pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64)
     message.clone_into(&mut status.message);
 }
 
-/// Writes the new state of those nodes for which `still` says that it holds. After an error that passes, the next round tries
-/// again.
+/// Writes the new state for each node that still satisfies `still_applies`. Transient errors are retried in the next round.
 pub(super) async fn update_states(
     shared: &Shared,
     nodes: &[String],
@@ -131,12 +130,12 @@ pub(super) async fn update_states(
         .await;
     match result {
         Ok(()) => {
-            tracing::info!(?nodes, state = to.as_str_name(), message, "the state of nodes changed");
+            tracing::info!(?nodes, state = to.as_str_name(), message, "node state changed");
             Ok(())
         }
         Err(error) if error.is_leadership_lost() => Err(DispatchError::Store(error)),
         Err(error) => {
-            tracing::warn!(?nodes, %error, "could not write the state of nodes");
+            tracing::warn!(?nodes, %error, "failed to update node state");
             Ok(())
         }
     }

@@ -1,5 +1,5 @@
-//! What nodes are told of each other. It is the same for every node, and encoded once for all of them: with thousands of nodes,
-//! each of which is told of every other, it would otherwise cost more than all else that a leader does.
+//! The peer list sent to nodes. It is identical for all nodes and encoded once, because per-node encoding is quadratic
+//! and would dominate the leader's load in large clusters.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,24 +12,23 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
-/// Nodes as peers, as of one view, in the order in which they last changed. Those that are gone stay as removals: there are
-/// few in one term.
+/// Peers in one view, ordered by their last change. Removed nodes remain as tombstones; there are few per term.
 #[derive(Debug, Default)]
 pub(crate) struct PeerList {
     view: View,
-    /// By the number of the change; each is an encoded [`AssignmentsMessage`].
+    /// Encoded [`AssignmentsMessage`]s keyed by change number.
     changes: BTreeMap<u64, Bytes>,
-    /// The last change of each node.
+    /// Latest change number of each node.
     last_of: HashMap<String, u64>,
     last: u64,
-    /// The managers and where they are, by node.
+    /// Manager addresses keyed by node ID.
     managers: BTreeMap<String, ManagerPeer>,
-    /// What was told last, and after which change: most nodes have been told as much as others.
+    /// Cached result of the last [`Self::since`] call and its change range. Most nodes request the same range.
     cached: (u64, u64, Bytes),
 }
 
 impl PeerList {
-    /// Goes on to another view. Costs as much as has changed.
+    /// Advances to `view`. The cost is proportional to the number of changes.
     pub(crate) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes_since::<Node>(&before) {
@@ -58,25 +57,25 @@ impl PeerList {
         self.changes.insert(self.last, message.encode_to_vec().into());
     }
 
-    /// The managers that nodes may turn to.
+    /// Returns the managers that nodes can connect to.
     pub(crate) fn managers(&self) -> Vec<ManagerPeer> {
         self.managers.values().cloned().collect()
     }
 
-    /// Number of the last change.
+    /// Returns the latest change number.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Whether [`Self::since`] tells of this node.
+    /// Returns whether [`Self::since`] includes this node.
     pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
         self.last_of.get(node_id).is_some_and(|last| *last > after)
     }
 
-    /// All that has changed after the change of this number, for [`AssignmentsMessage::alike`]; everything after 0.
+    /// Returns the encoded changes after number `after`, for [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.
     pub(crate) fn since(&mut self, after: u64) -> Bytes {
         if (self.cached.0, self.cached.1) != (after, self.last) {
-            // Encoded messages in a row are one message with the changes of all.
+            // Concatenated protobuf messages decode as one message containing all changes.
             let changes: Vec<&[u8]> =
                 self.changes.range(after + 1..).map(|(_, change)| &change[..]).collect();
             self.cached = (after, self.last, changes.concat().into());
@@ -85,7 +84,7 @@ impl PeerList {
     }
 }
 
-/// The node itself is among those that it is told of, and no peer of its own.
+/// Returns a change that removes the receiving node from its own peer list.
 pub(crate) fn exclude(node_id: &str) -> AssignmentChange {
     change(Action::Remove, PeerAssignment { id: node_id.to_owned(), ..Default::default() })
 }
@@ -100,7 +99,7 @@ fn manager(node: &Node) -> Option<ManagerPeer> {
     Some(ManagerPeer { node_id: node.id.clone(), addr })
 }
 
-/// A node that never described itself has nothing to be reached at.
+/// Returns the node's peer entry, or `None` if it has not reported a description and so has no address.
 fn peer(node: &Node) -> Option<PeerAssignment> {
     let description = node.description.as_ref()?;
     Some(PeerAssignment {
@@ -111,12 +110,12 @@ fn peer(node: &Node) -> Option<PeerAssignment> {
         data_path_mtu: description.data_path_mtu,
         tunnel_keys: description.tunnel_keys.clone(),
         attachments: node.attachments.clone(),
-        // Its daemon may be restarting, or another manager have begun to lead: its containers go on.
+        // Containers keep running while the daemon restarts or the leader changes.
         ready: !node.is_down(),
     })
 }
 
-/// Whether others are told differently of the node than before.
+/// Returns whether the node's peer entry has changed.
 pub(crate) fn differs(old: Option<&Node>, new: Option<&Node>) -> bool {
     old.and_then(peer) != new.and_then(peer)
 }

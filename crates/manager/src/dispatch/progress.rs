@@ -1,9 +1,9 @@
-//! Which changes a node has applied. A change concerns the node, a message tells it of the change, and the node answers once its
-//! networks are as the message says.
+//! Tracks which changes a node has applied. Each change is sent in a versioned message, and the node acknowledges the
+//! version once its networks are configured accordingly.
 
 use std::collections::VecDeque;
 
-/// The progress of one session's node. Changes are counted, messages have versions; both only grow.
+/// Progress of one session. Change numbers and message versions increase monotonically.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     touched: u64,
@@ -12,7 +12,7 @@ pub(super) struct Progress {
     applied: u64,
 }
 
-/// A message, and how many changes the node had been told of with it.
+/// A sent message and the number of changes that it covers.
 #[derive(Debug)]
 struct Sent {
     version: u64,
@@ -20,35 +20,35 @@ struct Sent {
 }
 
 impl Progress {
-    /// Counts a change that concerns the node.
+    /// Counts a change that affects the node.
     pub(super) fn touch(&mut self) {
         self.touched += 1;
     }
 
-    /// Number of changes that have concerned the node.
+    /// Returns the number of changes that have affected the node.
     pub(super) fn touched(&self) -> u64 {
         self.touched
     }
 
-    /// Version of the newest message.
+    /// Returns the latest message version.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
-    /// The message of this version, and those before it, tell of the first so many changes.
+    /// Records that messages up to `version` cover the first `touched` changes.
     pub(super) fn record_sent(&mut self, version: u64, touched: u64) {
         self.version = self.version.max(version);
         self.sent.push_back(Sent { version: self.version, touched });
     }
 
-    /// The node has applied this version. Returns how many changes are settled with it, if that is news.
+    /// Records that the node applied `version`. Returns the number of settled changes if it advanced.
     pub(super) fn record_applied(&mut self, version: u64) -> Option<u64> {
-        // A node cannot have applied what it was not sent.
+        // Ignore versions that were never sent.
         self.applied = self.applied.max(version.min(self.version));
         self.settle()
     }
 
-    /// Changes that have just been settled: they were in messages that the node has applied.
+    /// Discards acknowledged messages and returns the number of settled changes if it advanced.
     pub(super) fn settle(&mut self) -> Option<u64> {
         let mut settled = None;
         while let Some(first) = self.sent.front().filter(|sent| sent.version <= self.applied) {

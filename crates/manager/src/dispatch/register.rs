@@ -1,4 +1,4 @@
-//! Registration of a node, and what its session tells it about the cluster.
+//! Node registration, heartbeat updates and session messages.
 
 use ipnet::Ipv4Net;
 use swarm_api::time::to_proto;
@@ -17,8 +17,8 @@ use crate::error::ApiError;
 use crate::identity::ca::{issuing_digest, trusted_roots};
 use crate::identity::hostname;
 
-/// Writes what the node says of itself, and that it is ready. Writes nothing if that is known: agents coming to a new
-/// leader cost no commits. A node whose address is another one's is down, and told so.
+/// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting to a new leader
+/// causes no commits. A node with an address conflict is marked down and receives an error.
 pub(super) async fn register(
     shared: &Shared,
     session: &Session,
@@ -70,17 +70,17 @@ pub(super) async fn register(
     }
 }
 
-/// How a registration ended.
+/// Outcome of a registration.
 enum Registration {
     Accepted,
-    /// Another node has one of its addresses.
+    /// Another node owns one of the addresses.
     Rejected(String),
-    /// This node had one of its addresses, without right.
+    /// Accepted after evicting the given node, which had wrongly claimed one of the addresses.
     Replaced(String),
 }
 
-/// Of two nodes that name one address, it is the one's that speaks from there; else the first one's, unless that is silent and
-/// the other one speaks from its host: that has joined again.
+/// Returns whether the registering node wins an address conflict. The node that connects from the address wins.
+/// Otherwise the existing node wins, unless it is disconnected and its host has rejoined as the new node.
 fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
     let other_remote =
         shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote());
@@ -117,7 +117,7 @@ fn admit(
     Ok(())
 }
 
-/// A node that is heard of is ready, even if it was declared otherwise meanwhile. Costs nothing if it is.
+/// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
 pub(super) async fn revive(shared: &Shared, session: &Session) -> Result<(), ApiError> {
     let unready_node = |view: &View| {
         let node = view.get::<Node>(&session.node_id)?;
@@ -140,30 +140,30 @@ pub(super) async fn revive(shared: &Shared, session: &Session) -> Result<(), Api
         .await
 }
 
-/// What a heartbeat says of its node.
+/// Node state reported in a heartbeat.
 pub(super) struct Heartbeat {
-    /// Absent if nothing has changed.
+    /// Omitted if unchanged.
     pub(super) description: Option<NodeDescription>,
     pub(super) tls: Option<NodeTlsInfo>,
-    /// Absent if nothing has changed.
+    /// Empty if unchanged.
     pub(super) tunnel_keys: Vec<TunnelKey>,
-    /// Milliseconds that the node's clock is ahead of ours.
+    /// Offset of the node's clock from the leader's in milliseconds; positive if ahead.
     pub(super) skew_ms: Option<i64>,
-    /// Absent if nothing has changed.
+    /// Omitted if unchanged.
     pub(super) disk: Option<DiskPressure>,
 }
 
-/// So many subnets are kept of each node; nodes tell no more.
+/// Maximum number of host routes stored per node. Nodes apply the same limit.
 const MAX_HOST_ROUTES: usize = 256;
-/// So many ports for clients are kept of each node.
+/// Maximum number of client addresses and ports stored per node.
 const MAX_CLIENT_ADDRS: usize = 16;
-/// So many ports of programs on its host are kept of each node.
+/// Maximum number of host process ports stored per node.
 const MAX_HOST_PORTS: usize = 256;
-/// A node that led more than this elsewhere would leave nothing to networks.
+/// Minimum prefix length of a host route. Wider routes would leave no address space for networks.
 const MIN_ROUTE_PREFIX_LEN: u8 = 8;
 
-/// What a node says of itself, without what cannot be. A daemon that has just started does not know its keys yet: those that are
-/// known stay its own, or another node could take them meanwhile.
+/// Truncates lists and drops invalid routes. A newly started daemon has not loaded its keys yet, so the stored keys are
+/// preserved to prevent another node from claiming them.
 fn sanitize(reported: &NodeDescription, node: &Node) -> NodeDescription {
     let mut sanitized =
         NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
@@ -177,7 +177,7 @@ fn sanitize(reported: &NodeDescription, node: &Node) -> NodeDescription {
     sanitized
 }
 
-/// The subnets that its host reaches.
+/// Returns the valid host routes in canonical form.
 fn sanitize_routes(reported: &[String]) -> Vec<String> {
     let parsed =
         reported.iter().take(MAX_HOST_ROUTES).filter_map(|text| text.parse::<Ipv4Net>().ok());
@@ -185,13 +185,13 @@ fn sanitize_routes(reported: &[String]) -> Vec<String> {
     valid.map(|route| route.trunc().to_string()).collect()
 }
 
-/// A difference of clocks below this, milliseconds, may as well be a message that was slow.
+/// Minimum recorded clock skew in milliseconds. Smaller values may be network latency.
 const MIN_SKEW_MS: i64 = 2_000;
-/// A known difference is written anew when it has moved by this much, milliseconds.
+/// Minimum change in milliseconds before the recorded skew is updated.
 const SKEW_STEP_MS: u64 = 1_000;
 
-/// Writes down what is new in a heartbeat: another hostname or more memory, other certificates or keys, a clock that has moved
-/// against ours. A session may do so once a second, whatever its node says.
+/// Stores changes reported in a heartbeat, such as hostname, resources, certificates, keys or clock skew. Writes are
+/// limited to one per second per session.
 pub(super) async fn record_heartbeat(
     shared: &Shared,
     session: &Session,
@@ -210,7 +210,7 @@ pub(super) async fn record_heartbeat(
         if let Some(description) =
             heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
         {
-            // Whether its addresses are its own is looked at when it registers.
+            // Addresses are validated, and can change, only at registration.
             let NodeDescription { data_path_addr, listen_addr, tls, .. } =
                 updated.description.take().unwrap_or_default();
             updated.description = Some(NodeDescription {
@@ -236,7 +236,7 @@ pub(super) async fn record_heartbeat(
         if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
             updated.status.get_or_insert_default().clock_skew_ms = skew;
         }
-        // What is left differs all the time; the node says it anew when that matters.
+        // Available space changes constantly, so the node reports it only when relevant.
         if let Some(disk) =
             heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_limit(*disk))
         {
@@ -265,7 +265,7 @@ pub(super) async fn record_heartbeat(
         .await
 }
 
-/// The skew to write down instead of the `known` one, if that is news.
+/// Returns the skew to store, or `None` if it does not differ significantly from `stored`.
 fn skew_update(stored: i64, skew: i64) -> Option<i64> {
     let skew = if skew.abs() < MIN_SKEW_MS { 0 } else { skew };
     let same =
@@ -273,7 +273,7 @@ fn skew_update(stored: i64, skew: i64) -> Option<i64> {
     (!same).then_some(skew)
 }
 
-/// What the session's node must know of the cluster; `None` if the node is gone.
+/// Builds the session message. Returns `None` if the node was removed.
 pub(super) fn session_message(
     view: &View,
     managers: Vec<ManagerPeer>,
@@ -284,7 +284,7 @@ pub(super) fn session_message(
     let root = cluster.and_then(|c| c.root_ca.as_ref());
     let mut registry = cluster.and_then(|c| c.registry.clone());
     if let Some(registry) = registry.as_mut().filter(|_| node.role() != NodeRole::Manager) {
-        // The login can push and delete. Workers pull through the managers instead.
+        // These credentials allow push and delete. Workers pull through the managers instead.
         registry.auth = None;
     }
     Some(SessionMessage {

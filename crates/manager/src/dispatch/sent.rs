@@ -1,5 +1,5 @@
-//! What one agent has been sent, and the difference to what it should have. Only digests of the contents are kept, so that
-//! secrets are not in memory once more per agent.
+//! Tracks the assignments sent to an agent and computes incremental updates. Only digests are kept, so that secrets are
+//! not duplicated in memory per agent.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -14,7 +14,7 @@ use super::assignments::{Key, Scope, key_only};
 use super::peer_list;
 use super::peer_list::PeerList;
 
-/// Encoded bytes of one incremental message: well below what a receiver takes by default.
+/// Maximum encoded size of an incremental message in bytes, well below the default receive limit.
 const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 /// State of one assignments stream.
@@ -22,23 +22,23 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 pub(super) struct StreamState {
     node_id: String,
     digests: BTreeMap<Key, u64>,
-    /// The last change of the peer list that it was told of.
+    /// Number of the last peer list change sent.
     peers: u64,
     version: u64,
 }
 
 impl StreamState {
-    /// Of a stream to this node, whose session has seen messages up to this version on another.
+    /// Creates the state for a new stream that continues from `version` of the session's previous stream.
     pub(super) fn new(version: u64, node_id: &str) -> StreamState {
         StreamState { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
     }
 
-    /// Version of the last message.
+    /// Returns the version of the last message.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
-    /// The first message of a stream: all there is.
+    /// Builds the first message of a stream, containing the complete set.
     pub(super) fn complete(
         &mut self,
         desired: BTreeMap<Key, Assignment>,
@@ -56,15 +56,15 @@ impl StreamState {
         }
     }
 
-    /// What it has not heard of other nodes, with what takes the node itself out of that.
+    /// Returns the unsent peer changes, plus a change that removes the node from its own peer list if needed.
     fn peer_changes(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
         let after = std::mem::replace(&mut self.peers, peers.last());
         let exclude_self = peers.changed_since(&self.node_id, after);
         (peers.since(after), exclude_self.then(|| peer_list::exclude(&self.node_id)))
     }
 
-    /// What leads from what was sent to `wanted`, as far as `part` covers; nothing if nothing differs. Things come in the
-    /// order of their use, and go in the opposite order.
+    /// Returns the messages that update the agent to `desired` within `scope`. Updates are in dependency order and
+    /// removals in reverse order.
     pub(super) fn incremental(
         &mut self,
         scope: &Scope,
@@ -95,7 +95,7 @@ impl StreamState {
         self.messages(shared_changes, changes)
     }
 
-    /// Whether the node's networks differ from those it was told of.
+    /// Returns whether the set of networks in `desired` differs from the set that was sent.
     pub(super) fn networks_differ(&self, desired: &BTreeMap<Key, Assignment>) -> bool {
         let is_network = |key: &&Key| matches!(key, Key::Network(_));
         !self.digests.keys().filter(is_network).eq(desired.keys().filter(is_network))
@@ -125,7 +125,7 @@ impl StreamState {
         messages
     }
 
-    /// An empty message that continues the last one.
+    /// Returns an empty incremental message with the next version.
     fn next(&mut self) -> AssignmentsMessage {
         let applies_to = self.version;
         self.version += 1;
@@ -142,7 +142,7 @@ fn update(assignment: Assignment) -> AssignmentChange {
     AssignmentChange { action: Action::Update.into(), assignment: Some(assignment) }
 }
 
-/// What agents report themselves is not sent back to them as a change, nor is what only managers look at.
+/// Hashes an assignment, excluding agent-reported and manager-only fields so that they do not trigger updates.
 fn digest(item: &Assignment) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &item.item {

@@ -1,5 +1,5 @@
-//! The agents' sessions: who is registered, until when it counts as alive, and what it has yet to be told.
-//! State of the present leader only; a new leader starts with none and waits for the agents to come.
+//! Agent sessions: registrations, liveness deadlines and pending changes. This state exists only on the current leader;
+//! a new leader starts empty and waits for agents to reconnect.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,67 +15,67 @@ use tokio_util::sync::CancellationToken;
 use super::assignments::Scope;
 use super::progress::Progress;
 
-/// One registration of one node.
+/// A node's registration with the dispatcher.
 pub(super) struct Session {
     pub(super) id: String,
     pub(super) node_id: String,
-    /// The address that the node calls from, if it is known.
+    /// Source address of the node's connection, if available.
     pub(super) remote: Option<IpAddr>,
-    /// Ends with the session: replaced, missed too many heartbeats, or the leader's term is over.
+    /// Canceled when the session is replaced, times out, or the leadership term is over.
     pub(super) closed: CancellationToken,
-    /// The session message may have changed.
+    /// Notified when the session message may have changed.
     pub(super) renew: Notify,
-    /// Assignments may have changed.
+    /// Notified when assignments may have changed.
     pub(super) changed: Notify,
-    /// Short sections, nothing is awaited in them.
+    /// Held only briefly and never across an await.
     pending: Mutex<Pending>,
-    /// Changes, of those that concern the node, that it has applied.
+    /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
     deadline: Mutex<Instant>,
-    /// Whether the node has singletons, and after how many changes of these that was found out.
+    /// Cached lease requirement, with the singleton change count at which it was computed.
     leased: Mutex<Option<(u64, bool)>>,
-    /// When what its heartbeats say was written down last.
+    /// Time of the last write caused by a heartbeat.
     last_write: Mutex<Option<Instant>>,
-    /// The node has closed its side: another one may have taken its host over.
+    /// Whether the node has closed its stream, in which case its host may have rejoined as another node.
     disconnected: AtomicBool,
-    /// Ends the stream of assignments that the node asked for last.
+    /// Cancels the node's current assignments stream.
     assignments_stream: Mutex<CancellationToken>,
 }
 
-/// Changes that a node has yet to be told of, or to apply.
+/// Changes not yet sent to or applied by a node.
 #[derive(Default)]
 struct Pending {
     scope: Scope,
     progress: Progress,
-    /// Changes of its singletons.
+    /// Number of changes to the node's singletons.
     singletons: u64,
 }
 
-/// What heartbeats say is written down no more often than this.
+/// Minimum interval between writes caused by heartbeats.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// The node has closed its side, and counts as alive for at least this long.
+    /// Records that the node closed its stream, and keeps it alive for at least `grace`.
     pub(super) fn disconnect(&self, grace: Duration) {
         self.disconnected.store(true, Ordering::Relaxed);
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + grace);
     }
 
-    /// The address that the node calls from, until it has closed its side.
+    /// Returns the node's source address, or `None` if it has disconnected.
     pub(super) fn active_remote(&self) -> Option<IpAddr> {
         self.remote.filter(|_| !self.disconnected.load(Ordering::Relaxed))
     }
 
-    /// For a new stream of assignments: it ends when the node asks for another one. Each holds all that the
-    /// node is told, and what changes is told once.
+    /// Cancels the previous assignments stream and returns the token for a new one. Only one stream may exist, because
+    /// each tracks the full assignment set and each change is delivered once.
     pub(super) fn replace_stream(&self) -> CancellationToken {
         let next = CancellationToken::new();
         std::mem::replace(&mut *self.assignments_stream.lock(), next.clone()).cancel();
         next
     }
 
-    /// Adds to what has to be looked at for the node. Returns the number of this change, for [`Self::settled`].
+    /// Queues `scope` for recomputation. Returns the change number to pass to [`Self::wait_settled`].
     pub(super) fn touch(&self, scope: Scope) -> u64 {
         let mut pending = self.pending.lock();
         if !scope.is_empty() {
@@ -87,15 +87,15 @@ impl Session {
         pending.progress.touched()
     }
 
-    /// Takes what has to be looked at, with the number of the last change in it.
+    /// Takes the pending scope and the number of its last change.
     pub(super) fn take_pending(&self) -> (Scope, u64) {
         let mut pending = self.pending.lock();
         (std::mem::take(&mut pending.scope), pending.progress.touched())
     }
 
-    /// Whether the node needs a lease, found out again by `look` only when its singletons have changed: it is asked for with
-    /// every heartbeat, and a node may have hundreds of tasks. What was told by [`Self::touch`] is in every view that `look`
-    /// then sees.
+    /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have hundreds of tasks, so
+    /// `compute` is called only after its singletons change. Any view read by `compute` includes the changes passed to
+    /// [`Self::touch`].
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singletons;
         if let Some((_, cached)) =
@@ -108,12 +108,12 @@ impl Session {
         needed
     }
 
-    /// Version of the last message to the node.
+    /// Returns the version of the last message sent to the node.
     pub(super) fn version(&self) -> u64 {
         self.pending.lock().progress.version()
     }
 
-    /// Messages up to this version tell the node of all changes up to this one.
+    /// Records that messages up to `version` cover all changes up to `change`.
     pub(super) fn record_sent(&self, version: u64, change: u64) {
         let mut pending = self.pending.lock();
         pending.progress.record_sent(version, change);
@@ -122,14 +122,14 @@ impl Session {
         }
     }
 
-    /// The node's networks are as this version says.
+    /// Records that the node's networks match `version`.
     pub(super) fn record_applied(&self, version: u64) {
         if let Some(settled) = self.pending.lock().progress.record_applied(version) {
             self.settled.send_replace(settled);
         }
     }
 
-    /// Waits until the node has applied this change; false if its session ends before.
+    /// Waits until the node has applied `change`. Returns false if the session closes first.
     pub(super) async fn wait_settled(&self, change: u64) -> bool {
         let mut settled = self.settled.subscribe();
         tokio::select! {
@@ -138,12 +138,12 @@ impl Session {
         }
     }
 
-    /// The node was heard of: it counts as alive for this long.
+    /// Resets the liveness deadline to `grace` from now.
     pub(super) fn extend(&self, grace: Duration) {
         *self.deadline.lock() = Instant::now() + grace;
     }
 
-    /// Whether what a heartbeat says may be written down now; from then on it was.
+    /// Returns whether a heartbeat may cause a write now, and if so restarts the interval.
     pub(super) fn try_reserve_write(&self) -> bool {
         let (mut last_write, now) = (self.last_write.lock(), Instant::now());
         let is_allowed =
@@ -154,7 +154,7 @@ impl Session {
         is_allowed
     }
 
-    /// Gives back the time in which it could not be heard. Who was heard since has all of its grace already, and no more.
+    /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
     fn extend_for_stall(&self, late: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline + late).min(Instant::now() + grace).max(*deadline);
@@ -165,14 +165,14 @@ impl Session {
     }
 }
 
-/// All sessions by node.
+/// Active sessions keyed by node ID.
 #[derive(Default)]
 pub(super) struct Sessions {
     by_node: Mutex<HashMap<String, Arc<Session>>>,
 }
 
 impl Sessions {
-    /// A new session of a node, which ends its old one.
+    /// Opens a session for a node and closes its previous session.
     pub(super) fn open(
         &self,
         node_id: &str,
@@ -202,22 +202,22 @@ impl Sessions {
         session
     }
 
-    /// The node's session, if it has the id.
+    /// Returns the node's session if its ID matches.
     pub(super) fn find(&self, node_id: &str, session_id: &str) -> Option<Arc<Session>> {
         self.by_node.lock().get(node_id).filter(|s| s.id == session_id).cloned()
     }
 
-    /// The node's session, if it has any.
+    /// Returns the node's session, if any.
     pub(super) fn get(&self, node_id: &str) -> Option<Arc<Session>> {
         self.by_node.lock().get(node_id).cloned()
     }
 
-    /// Whether the node has a session now.
+    /// Returns whether the node has a session.
     pub(super) fn contains(&self, node_id: &str) -> bool {
         self.by_node.lock().contains_key(node_id)
     }
 
-    /// Ends a session, unless the node has a newer one. Returns whether it was the present one.
+    /// Closes a session. Returns whether it was the node's current session; a newer session is not affected.
     pub(super) fn close(&self, session: &Session) -> bool {
         session.closed.cancel();
         let mut by_node = self.by_node.lock();
@@ -228,17 +228,17 @@ impl Sessions {
         is_current
     }
 
-    /// All sessions.
+    /// Returns all sessions.
     pub(super) fn all(&self) -> Vec<Arc<Session>> {
         self.by_node.lock().values().cloned().collect()
     }
 
-    /// This manager could not take heartbeats for this long: the nodes get the time back.
+    /// Extends all deadlines after this manager could not process heartbeats for `late`.
     pub(super) fn extend_for_stall(&self, late: Duration, grace: Duration) {
         self.all().iter().for_each(|session| session.extend_for_stall(late, grace));
     }
 
-    /// Sessions whose nodes have missed their deadline.
+    /// Returns the sessions that have missed their deadline.
     pub(super) fn overdue(&self) -> Vec<Arc<Session>> {
         let now = Instant::now();
         self.all().into_iter().filter(|s| s.is_overdue(now)).collect()

@@ -1,5 +1,5 @@
-//! Status reports of agents: taken together for a moment, written in as few transactions as their size allows, answered
-//! once they are safe.
+//! Task status reports from agents. Reports are batched briefly, written in as few transactions as their size allows,
+//! and acknowledged after commit.
 
 use std::time::Duration;
 
@@ -16,25 +16,25 @@ use super::{DispatchError, Shared};
 use crate::budget::Budget;
 use crate::clock::Clock;
 
-/// How long a report waits for others: nobody notices so short a time, and one commit then serves a whole burst.
+/// Batching delay. Short enough to be unnoticeable, while letting one commit cover a burst.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
-/// Updates taken together.
+/// Maximum number of updates per batch.
 const MAX_UPDATES: usize = 5000;
-/// Bytes of a port that a node has bound: numbers, an address and a name.
+/// Maximum encoded size of a reported host port in bytes, including its address and name.
 const MAX_PORT_BYTES: usize = 256;
-/// Bytes of what a node says of a task's container: its id and hostname.
+/// Maximum encoded size of a container status in bytes, including its ID and hostname.
 const MAX_CONTAINER_BYTES: usize = 512;
-/// Reports that may wait; agents whose report does not find room wait themselves.
+/// Capacity of the report queue. Agents wait when it is full.
 pub(super) const MAX_REPORTS: usize = 1024;
 
-/// The updates of one call of an agent.
+/// Status updates from one agent request.
 pub(super) struct Report {
     pub(super) node_id: String,
     pub(super) updates: Vec<TaskStatusUpdate>,
     pub(super) done: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
 
-/// Writes reports until the store refuses for good.
+/// Writes reports until the store fails permanently.
 pub(super) async fn write(
     shared: &Shared,
     reports: &mut mpsc::Receiver<Report>,
@@ -48,7 +48,7 @@ pub(super) async fn write(
             };
             let response =
                 result.as_ref().map(|rejected| rejected.iter().filter(is_in_report).cloned());
-            // An agent that does not wait any more reports again.
+            // An agent that has stopped waiting will resend its report.
             let _ = report.done.send(response.map(Iterator::collect).map_err(StoreError::clone));
         }
         if let Err(error) = result
@@ -65,8 +65,8 @@ async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedSt
     record(&shared.store, &shared.clock, &updates.collect::<Vec<_>>()).await
 }
 
-/// Writes what nodes say of their tasks, one commit's worth at a time: each writes its whole task. Gives those that no commit
-/// can hold; they do not keep the others from being written.
+/// Writes task status updates, split into commits by size because each update rewrites the whole task. Returns the
+/// updates that are too large for any commit; these do not block the rest.
 pub(crate) async fn record(
     store: &Store,
     clock: &Clock,
@@ -78,7 +78,7 @@ pub(crate) async fn record(
         let result = store.transact(now, |tx| write_some(tx, rest, now)).await;
         let processed = match result {
             Ok(count) => count,
-            // A commit takes more than one only while they fit: the first alone is too large.
+            // Further updates are added only if they fit, so the first update alone must be too large.
             Err(error @ StoreError::TooLarge { .. }) => {
                 let (task_id, reason) = (first.1.task_id.clone(), error.to_string());
                 rejected.push(RejectedStatus { task_id, reason });
@@ -91,7 +91,7 @@ pub(crate) async fn record(
     Ok(rejected)
 }
 
-/// Writes as many as fit into one commit, at least one. Returns how many.
+/// Writes as many updates as fit in one commit, at least one, and returns the count.
 fn write_some(
     tx: &mut Transaction,
     updates: &[(&str, &TaskStatusUpdate)],
@@ -124,8 +124,8 @@ async fn collect_batch(first: Report, reports: &mut mpsc::Receiver<Report>) -> V
     batch
 }
 
-/// The task with the update, unless that is late: of a task that is gone, or a state that the task has left behind. Times
-/// are the leader's: agents' clocks differ, and delays are counted from these.
+/// Returns the updated task, or `None` if the task no longer exists or the update is stale. Timestamps use the leader's
+/// clock, because delays are computed from them and agent clocks may differ.
 fn apply_update(
     tx: &Transaction,
     node_id: &str,
@@ -147,7 +147,7 @@ fn apply_update(
     if advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
     } else if task.state() == TaskState::Running && task.running_since.is_none() {
-        // A manager of an older release wrote that it runs, without this field.
+        // A manager running an older release recorded the running state without this field.
         task.running_since = previous;
     }
     task.networks.retain(|attachment| !is_detached(attachment, &status));
@@ -155,10 +155,10 @@ fn apply_update(
     Some(task)
 }
 
-/// What is kept of a status: texts of a few sentences, and no more ports and networks than the task has.
+/// Sanitizes a reported status: truncates messages and limits ports and networks to the task's own.
 fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
-    // Only managers evict tasks, and only what ran can end with its node.
+    // Only managers evict tasks, and only a running task can be terminated by a node restart.
     if status.termination_reason() != TerminationReason::NodeRestarted
         || task.state() != TaskState::Running
     {
@@ -183,7 +183,7 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     status
 }
 
-/// Whether the task is out of a network that it was to leave.
+/// Returns whether the task has finished detaching from the network.
 fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
     attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
 }

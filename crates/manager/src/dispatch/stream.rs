@@ -1,5 +1,5 @@
-//! The two streams of a session: what the node must know of the cluster, and its assignments. Each is a task of its own that
-//! reads the newest view whenever a change concerns the node. So a slow agent delays nobody: it gets fewer messages.
+//! The session and assignments streams. Each runs in a separate task that reads the latest view when a change affects
+//! the node, so a slow agent receives fewer messages and does not delay other agents.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use super::session::Session;
 use super::{Common, SESSION_INVALID, Shared};
 use crate::error::ApiError;
 
-/// Messages on their way to one agent; more would only be stale.
+/// Number of messages buffered per agent. More would only be stale.
 pub(super) const BUFFER_SIZE: usize = 4;
 
-/// Sends the session message first and on every change, until the session or the agent's interest ends.
+/// Sends the session message initially and on every change, until the session closes or the agent disconnects.
 pub(super) async fn session(
     shared: Arc<Shared>,
     session: Arc<Session>,
@@ -55,7 +55,7 @@ pub(super) async fn session(
     }
 }
 
-/// How sending a message ended.
+/// Outcome of sending a message.
 #[derive(Debug, PartialEq)]
 enum SendOutcome {
     Sent,
@@ -63,7 +63,7 @@ enum SendOutcome {
     SessionClosed,
 }
 
-/// Hands a message over as soon as the agent takes it; a session that ends does not wait for an agent that is stuck.
+/// Sends a message, waiting for buffer space. Returns early if the session closes, so a stuck agent cannot block it.
 async fn push<T>(
     session: &Session,
     sender: &mpsc::Sender<Result<T, Status>>,
@@ -75,13 +75,13 @@ async fn push<T>(
     }
 }
 
-/// Sends the reason why the stream ends, if there is room for it. The agent sees the end in any case.
+/// Sends a final error if the buffer has space. The stream closes either way.
 fn send_final<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status) {
     let _ = sender.try_send(Err(status));
 }
 
-/// The agent has closed its stream. If it is not back within one heartbeat, the node is written down as disconnected; it is down
-/// only when its session's deadline has passed.
+/// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within one heartbeat
+/// period, and down only after its session deadline.
 async fn handle_disconnect(shared: &Shared, session: &Session) {
     session.disconnect(RESTART_GRACE);
     tokio::select! {
@@ -92,11 +92,11 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
     let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
     let (state, reason) = (NodeState::NodeDisconnected, "session closed by the node");
     if let Err(error) = update_states(shared, &node, state, reason, is_current).await {
-        tracing::debug!(%error, "could not write that a node is disconnected");
+        tracing::debug!(%error, "failed to mark node as disconnected");
     }
 }
 
-/// Sends everything, then what changes, until the session or the agent's interest ends.
+/// Sends the complete assignment set, then incremental updates, until the session closes or the agent disconnects.
 pub(super) async fn assignments(
     shared: Arc<Shared>,
     session: Arc<Session>,
@@ -127,7 +127,7 @@ async fn complete_message(
     sent: &mut StreamState,
 ) -> AssignmentsMessage {
     let Common { endpoints, peers } = &mut *shared.common.lock().await;
-    // What is pending is in the view that is looked at next.
+    // The view read next includes all pending changes.
     let (_, change) = session.take_pending();
     let view = shared.store.view();
     peers.advance(&view);
@@ -150,7 +150,7 @@ async fn incremental_messages(
     let view = shared.store.view();
     peers.advance(&view);
     let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
-    // Another set of networks means other endpoints and other addresses of peers.
+    // A different set of networks changes the endpoints and peer addresses.
     if scope.local && !scope.all && sent.networks_differ(&desired) {
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);

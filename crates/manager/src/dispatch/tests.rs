@@ -1,4 +1,4 @@
-//! The service on a store without Raft and on paused time.
+//! Dispatcher tests using a standalone store and paused time.
 
 use std::time::{Duration, SystemTime};
 
@@ -23,13 +23,13 @@ mod sessions;
 mod status_reports;
 mod streaming;
 
-/// A dispatcher that runs; it ends when this is dropped.
+/// A running dispatcher that stops when dropped.
 struct Term {
     dispatcher: Dispatcher,
     _guard: DropGuard,
 }
 
-/// A clock that goes with tokio's, from the time of a new [`World`] on.
+/// Returns a clock that follows Tokio's, starting at the time of a new [`World`].
 fn clock() -> Clock {
     let start = tokio::time::Instant::now();
     Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(1000) + start.elapsed())
@@ -52,7 +52,7 @@ fn request_from<T>(node: &str, message: T) -> Request<T> {
 }
 
 impl Term {
-    /// Registers a node as its store object describes it.
+    /// Registers a node using its stored description.
     async fn open(&self, node: &str) -> Agent {
         let view = self.dispatcher.shared.store.view();
         let description = view.get::<Node>(node).and_then(|n| n.description.clone());
@@ -115,7 +115,7 @@ fn state(world: &World, node: &str) -> NodeState {
     world.get_node(node).status.unwrap().state()
 }
 
-/// Lets this much time pass.
+/// Advances time by the given number of seconds.
 async fn sleep_secs(seconds: f64) {
     let end = tokio::time::Instant::now() + Duration::from_secs_f64(seconds);
     while tokio::time::Instant::now() < end {

@@ -1,5 +1,5 @@
-//! Checks what a node says of itself: its size, whether its numbers are possible, and whether its addresses are another node's.
-//! Traffic for a node's containers goes to the address that it names, so a wrong one would take another node's traffic.
+//! Validates node descriptions: size, numeric ranges, and conflicts with other nodes' addresses. Container traffic is
+//! sent to the address that a node reports, so a false address could hijack another node's traffic.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -11,29 +11,29 @@ use swarm_raft_store::View;
 
 use crate::error::ApiError;
 
-/// Encoded bytes of a description: every manager keeps that of every node. Labels and resources are most of it.
+/// Maximum encoded size of a description in bytes, mostly labels and resources. Every manager stores all descriptions.
 const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
-/// A node that is not heard of keeps its addresses for so long: a host that is started again is back by then.
+/// Time for which an unreachable node keeps its addresses. Long enough for a host to reboot.
 const ADDRESS_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// Encoded bytes of a part of it that heartbeats bring: the digests of a few roots, a line about a disk.
+/// Maximum encoded size in bytes of a heartbeat field, such as root CA digests or disk status.
 const MAX_FIELD_BYTES: usize = 4 << 10;
-/// Keys of a node for encrypted networks: the present one and one on each side while they are turned.
+/// Maximum number of WireGuard keys per node. Covers the current, previous and next keys during rotation.
 const MAX_KEYS: usize = 4;
-/// Bytes of a key.
+/// Size of a WireGuard key in bytes.
 const KEY_BYTES: usize = 32;
 /// Maximum length of an OS or architecture name, in bytes.
 const MAX_PLATFORM_LEN: usize = 32;
-/// No host has more; sums over all nodes stay far from overflowing.
+/// Upper bounds that exceed any real host and keep cluster-wide sums from overflowing.
 const MAX_NANO_CPUS: i64 = 1_000_000 * 1_000_000_000;
 const MAX_MEMORY_BYTES: i64 = 1 << 50;
 const MAX_RESOURCE_COUNT: i64 = 1_000_000_000;
 
-/// Refuses a description that no node has.
+/// Rejects a malformed or implausible node description.
 pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
     let bytes = description.encoded_len();
     if bytes > MAX_DESCRIPTION_BYTES {
         return Err(ApiError::Invalid(format!(
-            "the node describes itself with {bytes} bytes: at most {MAX_DESCRIPTION_BYTES} are taken"
+            "node description is {bytes} bytes, the limit is {MAX_DESCRIPTION_BYTES}"
         )));
     }
     name::validate_node_hostname(&description.hostname)
@@ -46,23 +46,27 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
         .all(|w| is_platform_name(w))
     {
         return Err(ApiError::Invalid(format!(
-            "invalid platform: OS and architecture must each be at most {MAX_PLATFORM_LEN} letters, \
+            "invalid platform: OS and architecture must each be at most {MAX_PLATFORM_LEN} \
+             letters, \
              digits or underscores"
         )));
     }
     let addr = &description.data_path_addr;
     if !addr.is_empty() && !addr.parse().is_ok_and(is_unicast) {
-        let message = format!("data-path address {addr:?} is not a host's: want one of IPv4");
+        let message =
+            format!("invalid data-path address {addr:?}: expected a unicast IPv4 address");
         return Err(ApiError::Invalid(message));
     }
     let addr = &description.listen_addr;
     if !addr.is_empty() && !is_canonical(addr) {
-        return Err(ApiError::Invalid(format!("advertise address {addr:?} is not ADDRESS:PORT")));
+        return Err(ApiError::Invalid(format!(
+            "invalid advertise address {addr:?}: expected ADDRESS:PORT"
+        )));
     }
     if description.resources.as_ref().is_none_or(is_plausible) {
         Ok(())
     } else {
-        Err(ApiError::Invalid("the node says that it has impossible resources".into()))
+        Err(ApiError::Invalid("node resources are out of range".into()))
     }
 }
 
@@ -71,12 +75,13 @@ fn is_platform_name(text: &str) -> bool {
     text.len() <= MAX_PLATFORM_LEN && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Tunnels between nodes go over IPv4 only: one node elsewhere would keep the others from setting up the networks that it is in.
+/// Returns whether `addr` is a unicast address. Tunnels support only IPv4; a node with any other address would prevent
+/// its peers from setting up their shared networks.
 fn is_unicast(addr: Ipv4Addr) -> bool {
     !addr.is_unspecified() && !addr.is_multicast() && !addr.is_broadcast()
 }
 
-/// Whether this is how nodes write an address. Written otherwise, it would not be known as another node's.
+/// Returns whether the address is in canonical form, which conflict detection relies on.
 fn is_canonical(text: &str) -> bool {
     let canonical = |addr: SocketAddr| {
         SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string() == text
@@ -91,14 +96,14 @@ fn is_plausible(resources: &Resources) -> bool {
         && resources.generic.iter().all(|resource| is_count(resource.count))
 }
 
-/// Whether the node has not been silent for so long that others may have its addresses.
+/// Returns whether the node changed state recently enough to keep its addresses reserved.
 fn retains_addresses(node: &Node, now: i64) -> bool {
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
     let absence = i64::try_from(ADDRESS_RETENTION.as_nanos()).unwrap_or(i64::MAX);
     since.is_some_and(|since| to_nanos(since).saturating_add(absence) > now)
 }
 
-/// Whether a part that a heartbeat brings is as short as it can be expected to be.
+/// Returns whether a heartbeat field is within the size limit.
 pub(super) fn is_within_limit(field: &impl Message) -> bool {
     field.encoded_len() <= MAX_FIELD_BYTES
 }
@@ -113,8 +118,8 @@ fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
     )))
 }
 
-/// Refuses keys that another node has announced: what is encrypted for that one would go to this one. A host that joined again
-/// may have kept its own: it speaks from where its former self was.
+/// Rejects keys announced by another node, which would redirect that node's encrypted traffic. A host that rejoins from
+/// the same address may reuse its previous keys.
 pub(super) fn check_key_ownership(
     view: &View,
     node: &Node,
@@ -126,7 +131,7 @@ pub(super) fn check_key_ownership(
         let announced = owner.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
         announced.iter().any(|announced| announced.public_key == key.public_key)
     };
-    // All nodes are looked at for what is new only.
+    // Scan all nodes only if there are new keys.
     let new: Vec<&TunnelKey> = keys.iter().filter(|key| !has_key(node, key)).collect();
     if new.is_empty() {
         return Ok(());
@@ -138,28 +143,29 @@ pub(super) fn check_key_ownership(
     match candidates.find(|other| new.iter().any(|key| has_key(other, key))) {
         None => Ok(()),
         Some(other) => Err(ApiError::Conflict(format!(
-            "its key for encrypted networks is that of node {} ({})",
+            "WireGuard key is already used by node {} ({})",
             other.hostname(),
             other.id
         ))),
     }
 }
 
-/// Another node that has an address that a node names.
+/// Conflict with another node that already has a reported address.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AddressConflict {
     pub(super) node_id: String,
     hostname: String,
-    /// Which address it is, and the address.
+    /// Address kind and value.
     address: (&'static str, String),
-    /// It is not heard of now.
+    /// Whether the other node is currently not ready.
     is_absent: bool,
-    /// The node speaks from the other node's host.
+    /// Whether the registering node connects from the other node's host.
     pub(super) is_same_host: bool,
 }
 
 impl AddressConflict {
-    /// Who has an address that `node`, which speaks from `remote`, describes itself with, if that is news.
+    /// Finds a node that already has an address in `description`. `node` is the registering node and `remote` its source
+    /// address.
     pub(super) fn find(
         view: &View,
         node: &Node,
@@ -169,7 +175,7 @@ impl AddressConflict {
     ) -> Option<Self> {
         let addrs = |d: &NodeDescription| [d.data_path_addr.clone(), d.listen_addr.clone()];
         let is_unchanged = node.description.as_ref().map(addrs) == Some(addrs(description));
-        // What was found to be right is not looked at again: thousands of nodes come to a new leader at once.
+        // Skip addresses that were already validated, because thousands of nodes may reconnect to a new leader simultaneously.
         if node.is_ready() && is_unchanged {
             return None;
         }
@@ -203,33 +209,33 @@ impl AddressConflict {
         })
     }
 
-    /// Whether the address is that from which `remote` speaks.
+    /// Returns whether the conflicting address is `remote`.
     pub(super) fn is_address_of(&self, remote: Option<IpAddr>) -> bool {
         let (_, addr) = &self.address;
         let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
         ip.is_some() && ip == remote
     }
 
-    /// Why the other one of the two is refused: `hostname` and `id` have the address.
+    /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
     fn describe(&self, hostname: &str, id: &str) -> String {
         let (kind, addr) = &self.address;
         format!(
-            "its {kind} address {addr} is that of node {hostname} ({id}): give each node its own \
-             with --{kind}-addr"
+            "{kind} address {addr} is already used by node {hostname} ({id}): specify a unique \
+             address with --{kind}-addr"
         )
     }
 
-    /// Why the node is refused.
+    /// Returns the reason for rejecting the registering node.
     pub(super) fn rejection_message(&self) -> String {
         let message = self.describe(&self.hostname, &self.node_id);
         if self.is_absent {
-            format!("{message}, or remove that node if it does not come back")
+            format!("{message}, or remove that node if it is permanently down")
         } else {
             message
         }
     }
 
-    /// Why the other node is refused instead.
+    /// Returns the reason for evicting the other node.
     pub(super) fn eviction_message(&self, owner: &Node) -> String {
         self.describe(owner.hostname(), &owner.id)
     }
@@ -253,15 +259,23 @@ mod tests {
         let hostname = error_for(|d| d.hostname = "w".repeat(20_000));
         assert!(hostname.contains("at most 253") && hostname.len() < 300, "{hostname}");
         assert!(error_for(|d| d.hostname = "w1\x1b[2J".into()).contains("w1\\u{1b}[2J"));
+        assert!(error_for(|d| d.hostname = "w".repeat(200_000)).contains("the limit is 65536"));
         assert!(
-            error_for(|d| d.hostname = "w".repeat(200_000)).contains("at most 65536 are taken")
+            error_for(|d| d.data_path_addr = "0.0.0.0".into())
+                .contains("invalid data-path address")
         );
-        assert!(error_for(|d| d.data_path_addr = "0.0.0.0".into()).contains("is not a host's"));
-        assert!(error_for(|d| d.data_path_addr = "there".into()).contains("is not a host's"));
-        assert!(error_for(|d| d.data_path_addr = "fe80::1".into()).contains("want one of IPv4"));
+        assert!(
+            error_for(|d| d.data_path_addr = "there".into()).contains("invalid data-path address")
+        );
+        assert!(
+            error_for(|d| d.data_path_addr = "fe80::1".into())
+                .contains("expected a unicast IPv4 address")
+        );
         for other in ["w1:2377", "10.0.0.1:02377", "[::ffff:10.0.0.1]:2377"] {
             let description = NodeDescription { listen_addr: other.into(), ..valid.clone() };
-            assert!(check(&description).unwrap_err().to_string().ends_with("is not ADDRESS:PORT"));
+            assert!(
+                check(&description).unwrap_err().to_string().ends_with("expected ADDRESS:PORT")
+            );
         }
         for resources in [
             Resources { nano_cpus: i64::MAX, ..Resources::default() },

@@ -1,8 +1,8 @@
-//! Who may call what. [`AuthService`] and the leader's proxy decide it for every call before the service gets the request: by the
-//! path, from the table in `rules`, against the newest local view. Services do not decide it again.
+//! RPC authorization. [`AuthService`] and the leader proxy authorize every request before it reaches a service, using
+//! the request path, the table in `rules` and the latest local view. Services do not repeat this check.
 //!
-//! Who calls is in the request's extensions as [`swarm_ca::Caller`]. The TLS layer puts it there, or the proxy for a call that
-//! another manager passed on. What an operator may change depends on more than the call: that is `control`'s to see.
+//! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for forwarded requests,
+//! by the proxy. Object-level authorization for operators is handled in `control`.
 
 use swarm_api::{ApiClient, ClientRole, Node, NodeRole};
 use swarm_ca::Caller;
@@ -20,35 +20,35 @@ mod rules;
 pub use guard::AuthService;
 pub use rules::{Effect, effect, required_role};
 
-/// Who may make a call.
+/// Role required to call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RequiredRole {
-    /// Anyone, also without a certificate.
+    /// Any caller, even without a certificate.
     Anyone,
-    /// Any node of the cluster, about itself.
+    /// Any cluster node, acting for itself.
     Nodes,
-    /// Users who look: root on a manager's host, managers, and all clients.
+    /// Read access: root on a manager host, managers and all clients.
     Viewers,
-    /// Users who deploy: the same, without clients that are viewers.
+    /// Deploy access: the same callers, except viewer clients.
     Operators,
-    /// Users who may do everything: clients only if they are admins.
+    /// Full access: the same callers, but only admin clients.
     Admins,
-    /// Managers that speak Raft. Their certificate is enough unless the node is known to be no manager any more: a follower
-    /// that lags may not know yet that its leader was promoted, and must accept its messages to catch up.
+    /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted, because a lagging
+    /// follower may not have applied its leader's promotion yet and must accept its messages to catch up.
     Peers,
-    /// Root on this host, for calls about this host.
+    /// Local root, for operations on this host.
     Host,
 }
 
 impl RequiredRole {
-    /// Refuses a client that is not of the audience of the call at `path`.
+    /// Denies a client that does not have this role. `path` is used in the error message.
     pub fn check_client(self, client: &ApiClient, path: &str) -> Result<(), Status> {
         let role = client.role();
         let (allowed, is_allowed) = match self {
             Self::Anyone | Self::Viewers => return Ok(()),
             Self::Operators => ("operators and admins", role != ClientRole::Viewer),
             Self::Admins => ("admins", role == ClientRole::Admin),
-            Self::Host => ("root on the node itself", false),
+            Self::Host => ("root on the local node", false),
             Self::Nodes | Self::Peers => ("nodes", false),
         };
         if is_allowed {
@@ -56,7 +56,7 @@ impl RequiredRole {
         }
         let call = path.rsplit('/').next().unwrap_or_default();
         let message = format!(
-            "client {} has the role {}: {call} is for {allowed}",
+            "client {} has the role {}: {call} is restricted to {allowed}",
             client.name,
             role.as_str()
         );
@@ -64,7 +64,7 @@ impl RequiredRole {
     }
 }
 
-/// Decides about callers by the store's newest view.
+/// Authorizes callers against the latest store view.
 #[derive(Clone)]
 pub struct Authorizer {
     store: Store,
@@ -74,17 +74,17 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// For calls to the cluster `cluster_id`.
+    /// Creates an authorizer for the cluster `cluster_id`.
     pub fn new(store: Store, cluster_id: String) -> Self {
         Self { store, cluster_id, recorder: Recorder::default(), clock: Clock::system() }
     }
 
-    /// Tells `recorder` which clients were refused what.
+    /// Sets the recorder for audit events, including denied client requests.
     pub fn with_recorder(self, recorder: Recorder) -> Self {
         Self { recorder, ..self }
     }
 
-    /// Refuses a caller who is not of the audience, by what this manager knows now.
+    /// Checks that the caller has the required role, based on this manager's current state.
     pub fn authorize(&self, caller: &Caller, required: RequiredRole) -> Result<(), Status> {
         authorize(&self.store.view(), &self.cluster_id, caller, required)
     }
@@ -103,14 +103,14 @@ impl Authorizer {
         }
     }
 
-    /// Rejects a call that its caller may not make. Returns the audit event of an audited call, to be finished with the response.
+    /// Authorizes a request. For an audited RPC, returns the pending audit event, which must be finished with the response.
     ///
-    /// A client's denied call is recorded regardless of its effect.
+    /// Denied client requests are recorded regardless of the RPC's effect.
     pub fn check(&self, request: &mut http::Request<Body>) -> Result<Option<PendingEvent>, Status> {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
         let Some(required) = required_role(path) else {
-            return Err(Status::unimplemented(format!("there is no call {path} here")));
+            return Err(Status::unimplemented(format!("unknown method {path}")));
         };
         let result = self.authorize_call(caller, required, path);
         let is_recorded = match result {
@@ -131,7 +131,7 @@ impl Authorizer {
         }
     }
 
-    /// The release of the node, if it is older than this manager's.
+    /// Returns the node's release if it is older than this manager's.
     pub fn older_release(&self, node_id: &str) -> Option<String> {
         let view = self.store.view();
         view.get::<Node>(node_id)
@@ -140,14 +140,15 @@ impl Authorizer {
     }
 }
 
-/// The client of this id, if it may still call.
+/// Returns the client with this ID, or an error if it was removed.
 fn find_client<'v>(view: &'v View, client_id: &str) -> Result<&'v ApiClient, Status> {
     let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
     let client = clients.iter().find(|client| client.id == client_id);
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 
-/// The client that sent a request; `None` if it was somebody who may do everything. Whether it may call was decided before.
+/// Returns the API client that sent an authorized request, or `None` if the caller is not a client and has no client
+/// restrictions.
 pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<ApiClient>, Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?.clone())),
@@ -155,18 +156,18 @@ pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<Api
     }
 }
 
-/// The id of the node that sent a request. Services that act for the caller ask this; whether it may call was decided before.
+/// Returns the ID of the node that sent an authorized request.
 pub fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Node { node_id, .. }) => Ok(node_id.clone()),
-        Some(Caller::Local | Caller::Client { .. }) => {
-            Err(Status::invalid_argument("the request names no node, and no node sent it"))
-        }
-        _ => Err(Status::permission_denied("this call needs a node's certificate")),
+        Some(Caller::Local | Caller::Client { .. }) => Err(Status::invalid_argument(
+            "the request does not specify a node and was not sent by one",
+        )),
+        _ => Err(Status::permission_denied("this call requires a node certificate")),
     }
 }
 
-/// Refuses callers by certificate and stored node.
+/// Authorizes a caller based on its certificate and stored node object.
 fn authorize(
     view: &View,
     cluster: &str,
@@ -178,11 +179,13 @@ fn authorize(
     }
     let (node_id, role, cluster_id) = match caller {
         Caller::Anonymous => {
-            return Err(Status::unauthenticated("this call needs a certificate of the swarm"));
+            return Err(Status::unauthenticated(
+                "this call requires a certificate issued by the swarm",
+            ));
         }
         Caller::Local => return authorize_local(required),
         Caller::Client { .. } => {
-            return Err(Status::permission_denied("this call is for nodes of the swarm"));
+            return Err(Status::permission_denied("this call is restricted to swarm nodes"));
         }
         Caller::Node { node_id, role, cluster_id } => (node_id, *role, cluster_id),
     };
@@ -197,7 +200,9 @@ fn authorize(
     let manager = match required {
         RequiredRole::Nodes => return authorize_member(view, node_id),
         RequiredRole::Host => {
-            return Err(Status::permission_denied("only root on the node itself may call this"));
+            return Err(Status::permission_denied(
+                "this call is restricted to root on the local node",
+            ));
         }
         RequiredRole::Peers => role == NodeRole::Manager && !was_manager(view, node_id),
         _ => role == NodeRole::Manager && is_manager(view, node_id),
@@ -214,16 +219,16 @@ fn authorize(
 fn authorize_local(required: RequiredRole) -> Result<(), Status> {
     match required {
         RequiredRole::Peers => {
-            Err(Status::permission_denied("this call needs a manager's certificate"))
+            Err(Status::permission_denied("this call requires a manager certificate"))
         }
         RequiredRole::Nodes => {
-            Err(Status::permission_denied("this call needs a node's certificate"))
+            Err(Status::permission_denied("this call requires a node certificate"))
         }
         _ => Ok(()),
     }
 }
 
-/// Refuses nodes that are not stored: a certificate can be valid for longer than the removal of its node is remembered.
+/// Denies nodes that are not in the store, because a certificate can outlive its node's removal record.
 fn authorize_member(view: &View, node_id: &str) -> Result<(), Status> {
     if view.get::<Node>(node_id).is_some() || view.cluster().is_none() {
         Ok(())
@@ -234,13 +239,13 @@ fn authorize_member(view: &View, node_id: &str) -> Result<(), Status> {
     }
 }
 
-/// Whether the node was removed and its certificate is to be refused.
+/// Returns whether the node was removed and its certificate revoked.
 pub fn is_removed(view: &View, node_id: &str) -> bool {
     view.cluster().is_some_and(|c| c.removed_nodes.iter().any(|r| r.node_id == node_id))
 }
 
-/// Whether the node is stored as a manager: a demoted node may still have the certificate of one. In an empty store the
-/// certificate is enough.
+/// Returns whether the node is stored as a manager; a demoted node may still hold a manager certificate. If the store is
+/// empty, the certificate is sufficient.
 fn is_manager(view: &View, node_id: &str) -> bool {
     match view.get::<Node>(node_id) {
         Some(node) => node.role() == NodeRole::Manager,
@@ -248,8 +253,8 @@ fn is_manager(view: &View, node_id: &str) -> bool {
     }
 }
 
-/// Whether the node is stored as a former manager. A node that is stored as a worker, or not at all, may have been promoted
-/// since, so this is not the opposite of [`is_manager`].
+/// Returns whether the node is stored as a former manager. This is not the negation of [`is_manager`]: a node that is
+/// missing or stored as a worker may have been promoted since.
 pub(crate) fn was_manager(view: &View, node_id: &str) -> bool {
     view.get::<Node>(node_id).is_some_and(|n| n.was_manager && n.role() == NodeRole::Worker)
 }

@@ -1,8 +1,9 @@
-//! Issues identities: the root certificate to anyone, a node certificate to owners of a join token, and a new certificate
-//! to a node that has one. A node whose certificate has expired proves its key instead (`ca::recovery`).
+//! The node CA service. Returns the root CA certificate to any caller, issues node certificates to holders of a join
+//! token, and renews existing certificates. A node with an expired certificate proves possession of its key instead
+//! (`ca::recovery`).
 //!
-//! Issuing the first certificate creates the node's object. Its id is derived from the certificate request, so a joiner
-//! that asks again becomes the same node. A renewal carries the node's present role.
+//! Issuing the first certificate creates the node object. The node ID is derived from the CSR, so a retried join yields
+//! the same node. Renewed certificates carry the node's current role.
 
 use parking_lot::Mutex;
 use std::time::{Duration, SystemTime};
@@ -31,10 +32,10 @@ mod signer;
 #[cfg(test)]
 mod tests;
 
-/// Life of a node's certificate unless the swarm's settings say otherwise.
+/// Default validity of a node certificate.
 pub const CERT_EXPIRY: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// The identity service.
+/// Implementation of the node CA gRPC service.
 pub struct NodeCa {
     store: Store,
     clock: Clock,
@@ -43,13 +44,13 @@ pub struct NodeCa {
 }
 
 impl NodeCa {
-    /// Issues with the root that `store` holds.
+    /// Creates a service that signs with the root CA in `store`.
     pub fn new(store: Store, clock: Clock) -> Self {
         Self { store, clock, failures: Mutex::default(), join_rate: Mutex::default() }
     }
 
-    /// Signs the certificate and creates the node's object in one transaction, unless an earlier attempt did. So no node is
-    /// left behind if the root is replaced meanwhile.
+    /// Signs the certificate and creates the node object in one transaction, unless an earlier attempt already created
+    /// it. A concurrent root CA rotation therefore cannot leave an orphaned node.
     async fn issue(
         &self,
         request: IssueCertificateRequest,
@@ -59,7 +60,7 @@ impl NodeCa {
             .map_err(|e| ApiError::Invalid(e.to_string()))?;
         let now = self.clock.now();
         let node_id = object_id::from_request(&request.csr_der);
-        // A wrong token must not cost a transaction.
+        // Reject invalid tokens before starting a transaction.
         let is_valid = self.store.view().cluster().map(|c| token_role(c, &request.token).is_some());
         if !is_valid.ok_or_else(ApiError::initializing)? {
             return Err(self.reject_token(now));
@@ -107,32 +108,33 @@ impl NodeCa {
         })
     }
 
-    /// Limits how many nodes can join in a short time.
+    /// Enforces the maximum cluster size and the join rate limit.
     fn check_join_limits(&self, now: SystemTime) -> Result<(), ApiError> {
         if self.store.view().count::<Node>() >= MAX_NODES {
             return Err(ApiError::Conflict(format!(
-                "the swarm has {MAX_NODES} nodes, as many as it may: remove some that are gone"
+                "the swarm has reached the limit of {MAX_NODES} nodes: remove unused nodes"
             )));
         }
         if self.join_rate.lock().try_acquire(now) {
             Ok(())
         } else {
             Err(ApiError::RateLimited(
-                "too many nodes have joined of late: try again in a minute; if they are not yours, \
-                 rotate the join tokens"
+                "too many nodes have joined recently: try again in a minute; if these joins are \
+                 unexpected, rotate the join tokens"
                     .into(),
             ))
         }
     }
 
-    /// The refusal of a wrong token. Valid tokens are always accepted.
+    /// Returns the error for an invalid token. Valid tokens are never rate-limited.
     fn reject_token(&self, now: SystemTime) -> ApiError {
-        let message = "a valid join token is necessary to join this cluster: ask a manager with \
-             `swarmctl join-token worker` or `swarmctl join-token manager`";
+        let message = "a valid join token is necessary to join this cluster: run `swarmctl \
+         join-token \
+             worker` or `swarmctl join-token manager` on a manager";
         self.record_failure(now, ApiError::Denied(message.into()))
     }
 
-    /// Returns `why`, or after too many failures only that.
+    /// Records a failure and returns `error`, or a rate limit error after too many failures.
     fn record_failure(&self, now: SystemTime, error: ApiError) -> ApiError {
         let mut failures = self.failures.lock();
         if failures.record(now) {
@@ -149,10 +151,10 @@ impl NodeCa {
     }
 }
 
-/// A certificate with its role and roots.
+/// An issued certificate with its role and trusted root CAs.
 type IssuedCertificate = RenewCertificateResponse;
 
-/// A certificate for a member, with the role that it has now.
+/// Issues a certificate with the member's current role.
 fn issue_for_member(
     view: &View,
     cluster: &Cluster,
@@ -169,7 +171,7 @@ fn member<'v>(view: &'v View, node_id: &str) -> Result<&'v Node, ApiError> {
     })
 }
 
-/// A certificate of the cluster's root for a node that was not removed.
+/// Signs a node certificate with the cluster's root CA. Fails if the node was removed.
 pub(crate) fn sign(
     view: &View,
     cluster: &Cluster,
@@ -198,7 +200,7 @@ fn issue_node_certificate(
     Ok(IssuedCertificate { role: role.into(), certificate_pem, root_ca_pem })
 }
 
-/// The object of a node that has just been given an identity.
+/// Builds the object for a newly joined node.
 pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
     let role = spec.desired_role;
     let description = NodeDescription { hostname: hostname.to_owned(), ..Default::default() };
@@ -211,7 +213,7 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
         description: Some(description),
         status: Some(NodeStatus::default()),
         certificate: Some(certificate),
-        // Never empty: that would make any later hostname count as verified.
+        // Must not be empty, or any later hostname would be treated as verified.
         join_hostname: if hostname.is_empty() { node_id } else { hostname }.to_owned(),
         ..Node::default()
     }

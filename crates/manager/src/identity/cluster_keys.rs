@@ -1,7 +1,7 @@
-//! Keeps the keys on a manager's disk as the cluster object wants them. On every manager the node is told when they change,
-//! and the store is sealed under a new data key when the cluster asks for one.
+//! Synchronizes the keys on a manager's disk with the cluster object. Each manager notifies its node when the keys
+//! change and re-encrypts the store when the data key epoch increases.
 //!
-//! This module writes no files: the node does that through [`KeyStore`], and the store through [`Sealed`].
+//! This module performs no file I/O; the node does so through [`KeyStore`] and the store through [`Sealed`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use swarm_raft_store::{DATA_KEY_BYTES, Replica, Store, StoreError, View};
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-/// Pause before another attempt when the keys could not be written.
+/// Delay before retrying a failed key update.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A key that a store is sealed under.
+/// Encryption key for the store.
 pub type DataKey = Zeroizing<[u8; DATA_KEY_BYTES]>;
 
-/// What the cluster wants of the keys on a manager's disk.
+/// Desired state of the keys on a manager's disk.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ManagerKeys {
-    /// Version of the cluster object that these keys are from. Older ones are ignored once a newer one was written.
+    /// Version of the source cluster object. Older versions are ignored after a newer one is written.
     pub version: u64,
-    /// Wraps the manager's own keys; `None`: autolock is off.
+    /// Key that wraps the manager's keys. `None` if autolock is disabled.
     pub unlock_key: Option<UnlockKey>,
-    /// Seals snapshots.
+    /// Key that encrypts snapshots.
     pub recovery_key: Option<RecoveryKey>,
-    /// The store must be sealed under a data key that was made after the cluster reached this number.
+    /// The store must be encrypted with a data key generated at or after this epoch.
     pub data_key_epoch: u64,
 }
 
 impl ManagerKeys {
-    /// As `view` has it; `None` before there is a cluster.
+    /// Reads the keys from `view`. Returns `None` if the cluster is not initialized.
     pub fn from_view(view: &View) -> Option<Self> {
         let cluster = view.cluster()?;
         let keys = cluster.keys.as_ref();
@@ -52,24 +52,23 @@ impl ManagerKeys {
     }
 }
 
-/// Writes the keys of a manager to its disk.
+/// Persistent storage for a manager's keys.
 pub trait KeyStore: Send + Sync + 'static {
-    /// Wraps the manager's files under `keys`. They are on disk when it returns. Blocking. After an error it is called
-    /// again.
+    /// Durably rewraps the manager's files with `keys`. Blocking; retried on error.
     fn save(&self, keys: &ManagerKeys) -> Result<(), String>;
 
-    /// The data key that the store has yet to be sealed under: a new one if `epoch` has grown since the last was made, or
-    /// that of a rotation which was interrupted. It is on disk beside the old one when this returns. Blocking.
+    /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an interrupted rotation.
+    /// The key is persisted alongside the old one before returning. Blocking.
     fn next_data_key(&self, epoch: u64) -> Result<Option<DataKey>, String>;
 
-    /// Deletes all data keys but the newest, which are not needed any more. Blocking.
+    /// Deletes all data keys except the latest. Blocking.
     fn prune_data_keys(&self) -> Result<(), String>;
 }
 
-/// Data that is sealed under the data key.
+/// Data encrypted with the data key.
 #[tonic::async_trait]
 pub trait Sealed: Send + Sync + 'static {
-    /// Seals everything on disk under `new`. May be called twice for the same key.
+    /// Re-encrypts all data on disk with `new`. May be called again with the same key.
     async fn rotate(&self, new: &DataKey) -> Result<(), StoreError>;
 }
 
@@ -80,7 +79,7 @@ impl Sealed for Replica {
     }
 }
 
-/// Writes `keys` to disk, then seals the store under new data keys as long as there are any.
+/// Saves `keys`, then re-encrypts the store until no data key is pending.
 async fn sync_keys(
     key_store: &Arc<dyn KeyStore>,
     sealed: &Arc<dyn Sealed>,
@@ -95,10 +94,10 @@ async fn sync_keys(
             return Ok(());
         };
         let rotated = sealed.rotate(&key).await;
-        rotated.map_err(|error| format!("sealing the store anew: {error}"))?;
+        rotated.map_err(|error| format!("failed to re-encrypt the store: {error}"))?;
         let storage = Arc::clone(key_store);
         run_blocking(move || storage.prune_data_keys()).await?;
-        tracing::info!(epoch, "the store is sealed under a new data key");
+        tracing::info!(epoch, "re-encrypted store with a new data key");
     }
 }
 
@@ -106,10 +105,10 @@ async fn run_blocking<R: Send + 'static>(
     work: impl FnOnce() -> Result<R, String> + Send + 'static,
 ) -> Result<R, String> {
     let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|e| format!("keeping the keys: {e}"))?
+    result.map_err(|e| format!("key storage task failed: {e}"))?
 }
 
-/// Follows the keys in the cluster object until cancelled.
+/// Applies key changes from the cluster object until canceled.
 pub async fn run(
     store: Store,
     key_store: Arc<dyn KeyStore>,
@@ -126,10 +125,7 @@ pub async fn run(
             match sync_keys(&key_store, &sealed, &keys).await {
                 Ok(()) => applied = Some(keys),
                 Err(reason) => {
-                    tracing::error!(
-                        reason,
-                        "could not update the keys on this node's disk; trying again"
-                    );
+                    tracing::error!(reason, "failed to update keys on disk; retrying");
                     should_retry = true;
                 }
             }
@@ -149,7 +145,7 @@ pub async fn run(
     }
 }
 
-/// Waits for a commit that touches the cluster object.
+/// Waits for a commit that modifies the cluster object.
 pub(crate) async fn wait_for_cluster_change(commits: &mut swarm_raft_store::Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {
@@ -175,7 +171,7 @@ mod tests {
     struct FakeKeyStore {
         sender: mpsc::UnboundedSender<ManagerKeys>,
         failures: Mutex<u32>,
-        // Epoch, and keys newest first.
+        // Epoch and data keys, newest first.
         data_keys: Mutex<(u64, Vec<DataKey>)>,
     }
 
@@ -216,7 +212,7 @@ mod tests {
         }
     }
 
-    /// Says which keys it was given, and what the key_store had kept then.
+    /// Reports each rotation key along with the key store's contents at that time.
     struct FakeSealed {
         fake_keys: Arc<FakeKeyStore>,
         sender: mpsc::UnboundedSender<(u8, Vec<u8>)>,
@@ -259,12 +255,12 @@ mod tests {
         let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) =
             (fake_keys.clone(), encrypted);
         sync_keys(&key_store, &sealed, &keys(0)).await.unwrap();
-        assert!(rotations.try_recv().is_err(), "no new key was asked for");
+        assert!(rotations.try_recv().is_err(), "no rotation should be requested");
         sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
         assert_eq!(rotations.recv().await.unwrap(), (3, vec![3, 0]));
         assert_eq!(fake_keys.keys(), [3]);
         sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
-        assert!(rotations.try_recv().is_err(), "it has that key already");
+        assert!(rotations.try_recv().is_err(), "key should not be rotated twice");
     }
 
     #[tokio::test]
@@ -276,7 +272,7 @@ mod tests {
         let error = sync_keys(&key_store, &sealed, &keys(1)).await.unwrap_err();
         assert!(error.contains("not now"), "{error}");
         assert_eq!(fake_keys.keys(), [1, 0]);
-        // Meanwhile another was asked for.
+        // Another rotation is requested before the retry.
         sync_keys(&key_store, &sealed, &keys(2)).await.unwrap();
         let actual: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
         assert_eq!(actual, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
@@ -312,7 +308,7 @@ mod tests {
         write(&store, true, 1).await;
         let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[1; 32]);
-        // The same again is no news.
+        // Identical keys are not saved again.
         write(&store, true, 1).await;
         write(&store, true, 2).await;
         let key = saved.recv().await.unwrap().unlock_key.unwrap();

@@ -1,17 +1,17 @@
-//! Decides which of several nodes with the same hostname is meant by it. Clones of a machine often have the same name, and
-//! a compromised node could take another one's name to get the tasks and secrets that are pinned to it.
+//! Hostname conflict resolution. Cloned machines often share a hostname, and a compromised node could claim another
+//! node's hostname to obtain the tasks and secrets pinned to that node.
 //!
-//! The first node keeps the name until it is removed; then the next one that joined under that name gets it. A host that
-//! left and joined again gets its own name back at once, because it connects from the same address. A node that changes its
-//! name after it has joined never gets a name that another node has, or that a removed one had.
+//! The first node owns a hostname until it is removed; ownership then passes to the next node that joined with that
+//! hostname. A host that leaves and rejoins regains its hostname immediately, because it connects from the same address.
+//! A node that is renamed after joining can never claim the hostname of an existing or removed node.
 
 use std::net::IpAddr;
 
 use swarm_api::{Node, name};
 use swarm_raft_store::{StoreError, Transaction, View};
 
-/// Notes whether `fresh` is meant by its hostname. `known` is the node as it was stored, `remote` the address it connects
-/// from. Returns former nodes of the same host, which are not meant any more.
+/// Sets the hostname conflict flag on `updated`. `stored` is the node's previous state and `remote` is its source
+/// address. Returns earlier registrations of the same host, which lose the hostname.
 pub(crate) fn claim(
     view: &View,
     stored: &Node,
@@ -39,7 +39,7 @@ pub(crate) fn claim(
     stale
 }
 
-/// Gives the hostname of `node`, which is gone or has another name now, to the node that has waited for it longest.
+/// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
 pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     let hostname = node.hostname();
     if node.has_hostname_conflict() || owners(tx.view(), &node.id, hostname).next().is_some() {
@@ -60,7 +60,7 @@ pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreErro
     tx.update(next)
 }
 
-/// The other nodes that are meant by the hostname: one at most, unless they are older than this rule.
+/// Returns the other nodes that own `hostname`. There is at most one, unless the nodes predate the uniqueness check.
 fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<Item = &'v Node> {
     view.all::<Node>().filter(move |other| {
         other.id != node_id
@@ -69,19 +69,21 @@ fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<It
     })
 }
 
-/// Whether a person could take the hostname for another node's: by blanks or dots at its end, invisible letters, or because
-/// it is the id of another node.
+/// Returns whether the hostname could be mistaken for another node's: it has trailing whitespace or dots, contains
+/// invisible characters, or is another node's ID.
 fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_valid = name::validate_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
-    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. A name at join may match one by chance.
+    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix. The join hostname is exempt because it
+    // may match a prefix by chance.
     let has_id_prefix = |other: &Node| other.id != node.id && other.id.starts_with(hostname);
     let is_id_prefix = node.is_renamed() && view.all::<Node>().any(has_id_prefix);
     !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)
 }
 
-/// Whether the node joined under this name. That is not known of nodes that joined an older release.
+/// Returns whether the node joined with `hostname`. Assumed true for nodes that joined under an older release, which did
+/// not record it.
 fn is_join_hostname(node: &Node, hostname: &str) -> bool {
     node.join_hostname.is_empty() || hostnames_match(&node.join_hostname, hostname)
 }
@@ -91,7 +93,7 @@ fn was_removed(view: &View, hostname: &str) -> bool {
     removed.iter().any(|node| hostnames_match(&node.hostname, hostname))
 }
 
-/// Constraints ignore upper and lower case too.
+/// Compares hostnames case-insensitively, as placement constraints do.
 fn hostnames_match(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
 }

@@ -1,7 +1,7 @@
-//! Closes open connections of removed nodes and demoted managers. Calls are authorised when they start, so streams that are
-//! open by then must be ended here.
+//! Closes the connections of removed nodes and demoted managers. RPCs are authorized only when they start, so existing
+//! streams must be terminated explicitly.
 //!
-//! Runs on every manager, because each has its own connections.
+//! Runs on every manager, because each accepts its own connections.
 
 use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
@@ -9,7 +9,7 @@ use swarm_raft_store::{Action, Change, Store, View};
 
 use crate::identity::authorize::{is_removed, was_manager};
 
-/// Runs until dropped.
+/// Watches the store and closes revoked connections until the future is dropped.
 pub async fn run(store: Store, credentials: Credentials) -> Result<(), String> {
     let mut commits = store.subscribe();
     loop {
@@ -42,7 +42,7 @@ fn is_revoked(view: &View, caller: &Caller) -> bool {
         Caller::Node { node_id, role, .. } => {
             is_removed(view, node_id) || (*role == NodeRole::Manager && was_manager(view, node_id))
         }
-        // Those of clients end on the nodes that have let them in.
+        // API client connections are closed by the nodes that accepted them.
         Caller::Anonymous | Caller::Local | Caller::Client { .. } => false,
     }
 }

@@ -1,10 +1,10 @@
-//! Replaces the cluster's root certificate while everything runs. From the start of a rotation, certificates are issued by
-//! the new root, which the old root has cross-signed, and every node is told to trust both. Each node then renews its
-//! certificate. When all nodes have reported a certificate of the new root, it takes the place of the old one, and new join
-//! tokens are made, as they contain the root's digest.
+//! Online root CA rotation. Once a rotation starts, certificates are issued by the new root CA, which is cross-signed by
+//! the old one, and every node is configured to trust both. Each node then renews its certificate. When all nodes report
+//! a certificate from the new root CA, it replaces the old one and the join tokens are regenerated, because they contain
+//! the root CA digest.
 //!
-//! The rotation waits for nodes that are down, because they would not be trusted when they come back; a user who does not
-//! want to wait removes them. A second rotation replaces an unfinished one; a rotation back to the present root cancels it.
+//! A rotation waits for nodes that are down, which would otherwise be untrusted on their return; removing them unblocks
+//! it. A second rotation supersedes an unfinished one, and rotating back to the current root CA cancels it.
 
 use std::time::SystemTime;
 
@@ -19,22 +19,21 @@ use crate::error::ApiError;
 #[cfg(test)]
 mod tests;
 
-/// Clients of Docker's API may know a root that was replaced so many times.
+/// Maximum number of cross-signed certificates retained for Docker API clients that still trust a previous root CA.
 const MAX_CROSS_SIGNED: usize = 8;
 
-/// Starts a rotation to `new`.
+/// Starts a rotation to the root CA `new`.
 pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
     let current =
         Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
     if current.has_same_key(new) {
-        // Every node still trusts this root. Nodes with certificates of the other root renew them again.
+        // Every node still trusts the current root CA. Nodes with a certificate from the abandoned one renew it again.
         return match root_ca.rotation.take() {
             Some(_) => Ok(()),
             None => Err(ApiError::Invalid(
-                "the CA key is the one that the swarm's root has now: rotating to it would change \
-                 nothing"
+                "the CA key is already used by the current root CA: rotation would have no effect"
                     .into(),
             )),
         };
@@ -42,7 +41,8 @@ pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), A
     if root_ca.rotation.as_ref().is_some_and(|r| r.digest == new.digest()) {
         return Ok(());
     }
-    let key_pem = new.key_pem().ok_or_else(|| ApiError::Internal("a root without key".into()))?;
+    let key_pem =
+        new.key_pem().ok_or_else(|| ApiError::Internal("new root CA has no private key".into()))?;
     root_ca.rotation = Some(RootRotation {
         certificate_pem: new.certificate_pem().to_owned(),
         key_pem: key_pem.to_owned(),
@@ -52,20 +52,20 @@ pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), A
     Ok(())
 }
 
-/// Whether all nodes use the new root; `None` if there is no rotation.
+/// Returns whether all nodes use the new root CA, or `None` if no rotation is in progress.
 fn is_complete(view: &View) -> Option<bool> {
     let rotation = view.cluster()?.root_ca.as_ref()?.rotation.as_ref()?;
     Some(view.all::<Node>().all(|node| uses_root(node, &rotation.digest)))
 }
 
-/// Whether the node has reported that it trusts this root and has a certificate of it.
+/// Returns whether the node reports that it trusts `root` and holds a certificate issued by it.
 fn uses_root(node: &Node, root: &str) -> bool {
     let tls = node.description.as_ref().and_then(|d| d.tls.as_ref());
     let is_rotated = |t: &NodeTlsInfo| t.issuer == root && t.trust_roots.iter().any(|r| r == root);
     tls.is_some_and(is_rotated)
 }
 
-/// Replaces the present root by the new one.
+/// Replaces the current root CA with the new one and regenerates the join tokens.
 fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
     let Some(old_ca) = cluster.root_ca.as_mut() else { return Ok(()) };
     let Some(rotation) = old_ca.rotation.take() else { return Ok(()) };
@@ -86,7 +86,7 @@ fn finish(cluster: &mut Cluster) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Finishes rotations, on the leader.
+/// Leader task that completes root CA rotations.
 pub struct RotationReconciler {
     store: Store,
     clock: Clock,
@@ -97,7 +97,7 @@ impl RotationReconciler {
         Self { store, clock }
     }
 
-    /// Runs until cancelled. An error means that this manager can no longer lead.
+    /// Runs until canceled. An error means that this manager cannot continue as leader.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let mut commits = self.store.subscribe();
         loop {
@@ -106,8 +106,8 @@ impl RotationReconciler {
                 Err(ApiError::Store(error)) if error.is_leadership_lost() => {
                     return Err(error.into());
                 }
-                // The next report of a node is the next attempt.
-                Err(err) => tracing::warn!(%err, "could not finish the root rotation"),
+                // Retried on the next node update.
+                Err(err) => tracing::warn!(%err, "failed to complete root CA rotation"),
             }
             tokio::select! {
                 () = cancel.cancelled() => return Ok(()),
@@ -121,7 +121,7 @@ impl RotationReconciler {
             return Ok(());
         }
         let result = self.store.transact(self.clock.now_nanos(), |tx| {
-            // A node may have joined meanwhile.
+            // Check again: a node may have joined since the first check.
             if is_complete(tx.view()) != Some(true) {
                 return Ok(false);
             }
@@ -131,13 +131,13 @@ impl RotationReconciler {
             Ok::<_, ApiError>(true)
         });
         if result.await? {
-            tracing::info!("finished the root rotation");
+            tracing::info!("root CA rotation completed");
         }
         Ok(())
     }
 }
 
-/// Waits for a commit that touches a node or the cluster.
+/// Waits for a commit that changes a node or the cluster.
 async fn wait_for_relevant_commit(commits: &mut Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {

@@ -1,5 +1,6 @@
-//! The secret that encrypted networks share. It is replaced every twelve hours, or when a user asks for it, and every node
-//! then makes a new key. Nodes that cannot reach the managers for a while can still use earlier secrets with each other.
+//! Rotation of the secret shared by encrypted networks. The secret is rotated every 12 hours or on request, after which
+//! every node generates a new key. Nodes that are temporarily cut off from the managers can still communicate using
+//! earlier secrets.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,17 +13,17 @@ use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::cluster_keys::wait_for_cluster_change;
 
-/// Time after which a secret is replaced.
+/// Maximum age of the current secret.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);
-/// Number of secrets that are kept, for nodes that cannot reach the managers for up to a day.
+/// Number of retained secrets. Covers nodes that are disconnected from the managers for up to a day.
 const MAX_SECRETS: usize = 3;
 const SECRET_LEN: usize = 32;
-/// Longest pause between looks at the wall clock, because somebody may set it.
+/// Maximum interval between expiry checks, because the wall clock may be adjusted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Shortest pause between attempts to replace the secret.
+/// Minimum delay between rotation attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Makes a new secret the newest.
+/// Adds a new current secret and discards the oldest if the limit is exceeded.
 pub fn rotate(cluster: &mut Cluster, now: SystemTime, random: [u8; SECRET_LEN]) {
     let secrets = &mut cluster.keys.get_or_insert_default().tunnel_secrets;
     let epoch = secrets.first().map_or(1, |newest| newest.epoch + 1);
@@ -31,7 +32,7 @@ pub fn rotate(cluster: &mut Cluster, now: SystemTime, random: [u8; SECRET_LEN]) 
     secrets.truncate(MAX_SECRETS);
 }
 
-/// Time until the newest secret must be replaced.
+/// Returns the time until the next rotation is due.
 fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     let newest = cluster.keys.as_ref().and_then(|c| c.tunnel_secrets.first());
     let Some(newest) = newest else { return Duration::ZERO };
@@ -40,8 +41,8 @@ fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     ROTATION_INTERVAL.saturating_sub(age)
 }
 
-/// Makes the first secret, and replaces it when it is due. Runs on the leader until cancelled; an error means that this
-/// manager can no longer lead.
+/// Creates the initial secret and rotates it periodically. Runs on the leader until canceled; an error means that this
+/// manager cannot continue as leader.
 pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), ApiError> {
     let mut commits = store.subscribe();
     loop {
@@ -52,7 +53,7 @@ pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Resul
                 Err(ApiError::Store(error)) if error.is_leadership_lost() => {
                     return Err(error.into());
                 }
-                Err(err) => tracing::warn!(%err, "could not replace the tunnel secret"),
+                Err(err) => tracing::warn!(%err, "failed to rotate tunnel secret"),
             }
         }
         tokio::select! {
@@ -68,7 +69,7 @@ async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
     store
         .transact(clock.now_nanos(), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
-            // A user may have replaced it meanwhile.
+            // A manual rotation may have happened concurrently.
             if !time_until_rotation(&cluster, now).is_zero() {
                 return Ok(());
             }
@@ -102,7 +103,7 @@ mod tests {
         assert_eq!(
             time_until_rotation(&cluster, at(0)),
             ROTATION_INTERVAL,
-            "a clock that was set back delays nothing"
+            "a backward clock jump should not extend the interval"
         );
     }
 

@@ -1,5 +1,4 @@
-//! Has what was done written down: by this manager if it leads, else by the leader. What a leader did last is not lost when
-//! another one takes over.
+//! Persists audit events. Followers forward them to the leader, so a former leader's last events survive a failover.
 
 use std::time::Duration;
 
@@ -13,12 +12,12 @@ use crate::clock::Clock;
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::peers::Peers;
 
-/// Between two pages: a busy cluster has one transaction more in this time.
+/// Delay between batches. Limits the audit log to one extra transaction per interval.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
-/// Another manager answers within this time.
+/// Timeout for forwarding a batch to the leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What this manager does, and where it is written.
+/// Background task that flushes this manager's audit events to the store.
 pub struct AuditForwarder {
     pub recorder: Recorder,
     pub store: Store,
@@ -37,7 +36,7 @@ impl AuditForwarder {
                 Ok(()) if self.recorder.has_backlog() => continue,
                 Ok(()) => {}
                 Err(error) => {
-                    tracing::debug!(error, "what was done is not written down yet");
+                    tracing::debug!(error, "failed to persist audit events; retrying");
                     self.recorder.requeue(events, dropped);
                 }
             }
@@ -56,10 +55,10 @@ impl AuditForwarder {
                 let request = ReportAuditEventsRequest { events: events.to_vec(), dropped };
                 let mut client = AuditClient::new(channel);
                 let response = timeout(FORWARD_TIMEOUT, client.report_audit_events(request)).await;
-                let response = response.map_err(|_| "no answer in time".to_owned())?;
+                let response = response.map_err(|_| "request timed out".to_owned())?;
                 response.map(drop).map_err(|status| status.message().to_owned())
             }
-            LeaderState::Unknown => Err("no manager leads".to_owned()),
+            LeaderState::Unknown => Err("no leader elected".to_owned()),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What a new cluster begins with: its settings and tokens, its first node, and the ingress network.
+//! Initial state of a new cluster: its settings and join tokens, the first node and the ingress network.
 //!
-//! Predefined node-local networks (`host`, `bridge`) are names, not objects.
+//! The predefined node-local networks (`host`, `bridge`) are reserved names and have no store objects.
 
 use std::time::Duration;
 
@@ -13,36 +13,36 @@ use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::identity::ca::{CERT_EXPIRY, new_node};
 
-/// Name of the one cluster object.
+/// Name of the cluster object.
 const CLUSTER_NAME: &str = "default";
-/// Name of the network that carries published ports.
+/// Name of the network for published ports.
 const INGRESS_NAME: &str = "ingress";
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// As in Docker. A /24 holds 254 endpoints; networks get more when they need it.
+/// Matches Docker. A /24 holds 254 endpoints; networks get additional subnets on demand.
 const DEFAULT_SUBNET_SIZE: u32 = 24;
 
-/// The choices that `init` makes for a new cluster.
+/// Parameters for a new cluster, as specified by `init`.
 pub struct ClusterSeed {
-    /// Its root, with key.
+    /// Root CA, including its private key.
     pub root: Root,
-    /// Id of the cluster, as in every certificate.
+    /// Cluster ID, embedded in every certificate.
     pub cluster_id: String,
-    /// Id of the first node.
+    /// ID of the first node.
     pub node_id: String,
     /// Hostname of the first node.
     pub hostname: String,
     /// Availability of the first node.
     pub availability: NodeAvailability,
-    /// Pools for subnets, CIDR; empty: the default.
+    /// Address pools for subnets, in CIDR notation. Empty selects the default.
     pub default_addr_pool: Vec<String>,
-    /// Prefix length of a network's subnet; 0: the default.
+    /// Prefix length of allocated subnets. 0 selects the default.
     pub subnet_size: u32,
-    /// UDP port of the data path; 0: the default.
+    /// UDP port of the data path. 0 selects the default.
     pub data_path_port: u32,
 }
 
-/// Makes what is missing in an empty store; does nothing to one that has its cluster.
+/// Creates the initial objects in an empty store. No-op if the cluster object already exists.
 pub async fn ensure(
     store: &Store,
     clock: &Clock,
@@ -53,7 +53,8 @@ pub async fn ensure(
     }
     let Some(seed) = seed else {
         return Err(ApiError::Internal(
-            "the store holds no cluster: its initialisation was interrupted, initialise it anew"
+            "no cluster found in the store: initialization was interrupted; initialize the \
+             swarm again"
                 .into(),
         ));
     };
@@ -77,7 +78,7 @@ fn annotations(name: &str) -> Option<Annotations> {
 
 fn cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     let key = seed.root.key_pem().ok_or_else(|| {
-        ApiError::Internal("the root of a new cluster comes without its key".into())
+        ApiError::Internal("root CA of the new cluster has no private key".into())
     })?;
     let token = || JoinToken::generate(&seed.root, &mut rand::rng()).to_string();
     let spec = ClusterSpec {

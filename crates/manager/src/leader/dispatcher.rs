@@ -1,6 +1,6 @@
-//! The dispatcher service of every manager: hands each call to the dispatcher of the present term, if this manager leads.
+//! The `Dispatcher` gRPC service. Delegates each RPC to the current term's dispatcher if this manager is the leader.
 //!
-//! What the calls do is in `dispatch`.
+//! The RPCs are implemented in `dispatch`.
 
 use swarm_api::*;
 use tonic::{Request, Response, Status};
@@ -10,13 +10,13 @@ use crate::error::ApiError;
 use crate::leader::state::LeaderWatch;
 use dispatcher_server::Dispatcher as DispatcherRpc;
 
-/// The dispatcher service of a manager.
+/// Service front end for the leader's dispatcher.
 pub struct DispatcherService {
     leader_state: LeaderWatch,
 }
 
 impl DispatcherService {
-    /// Calls go to the dispatcher of whatever `leader_state` shows.
+    /// Creates a service that delegates to the dispatcher published in `leader_state`.
     pub fn new(leader_state: LeaderWatch) -> Self {
         Self { leader_state }
     }

@@ -1,5 +1,5 @@
-//! The log services of every manager: one for clients that read logs, one for agents that send them. Each call goes to the log
-//! broker of the present term, if this manager leads.
+//! The `Logs` (client-facing) and `LogBroker` (agent-facing) gRPC services. Both delegate to the current term's log
+//! broker if this manager is the leader.
 
 use std::pin::Pin;
 
@@ -21,15 +21,15 @@ fn broker(leader_state: &LeaderWatch) -> Result<Broker, Status> {
     broker.ok_or_else(|| ApiError::no_leader().into())
 }
 
-/// The service for clients: they subscribe to logs.
+/// Log subscription service for clients.
 pub struct LogsService {
     leader_state: LeaderWatch,
     managers: Managers,
 }
 
 impl LogsService {
-    /// Calls go to the broker that `leader_state` shows, once this manager knows all that `managers` agreed on: clients name
-    /// services that may have been made a moment ago.
+    /// Creates a service that delegates to the broker in `leader_state`. Each request first waits for a read barrier on
+    /// `managers`, because it may refer to a service that was just created.
     pub fn new(leader_state: LeaderWatch, managers: Managers) -> Self {
         Self { leader_state, managers }
     }
@@ -49,13 +49,13 @@ impl logs_server::Logs for LogsService {
     }
 }
 
-/// The service for agents: they learn which logs are asked for, and send them.
+/// Service through which agents receive subscriptions and publish logs.
 pub struct LogBrokerService {
     leader_state: LeaderWatch,
 }
 
 impl LogBrokerService {
-    /// Calls go to the broker that `leader_state` shows.
+    /// Creates a service that delegates to the broker in `leader_state`.
     pub fn new(leader_state: LeaderWatch) -> Self {
         Self { leader_state }
     }

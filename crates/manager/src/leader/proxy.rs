@@ -1,9 +1,9 @@
-//! Any manager answers: [`LeaderProxy`] stands before each service and passes a request on to the leader where this manager is
-//! not the one. Raft's own services have no proxy.
+//! Request forwarding. [`LeaderProxy`] wraps each gRPC service except Raft's and forwards requests to the leader if this
+//! manager is a follower.
 //!
-//! It reads no message: requests and answers stay raw. The original caller travels in a header, believed only from a node
-//! that is a manager now, whatever its certificate says. Nothing is sent twice; whoever asked repeats what was refused as
-//! unavailable. Every answer ends with the term it was begun under, so no stream hangs on a leader that is gone.
+//! Requests and responses are not decoded. The original caller is sent in a header, which is trusted only from a node
+//! that is currently a manager, regardless of its certificate. The proxy never retries; clients retry on `Unavailable`.
+//! Every response is terminated at the end of the term in which it started, so streams do not hang on a former leader.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -33,15 +33,15 @@ use term_body::bind_to_term;
 
 mod term_body;
 
-/// How long a request waits for a leader: an election takes one to two seconds.
+/// Maximum time a request waits for a leader. An election takes one to two seconds.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Names the original caller of a request that another manager passed on.
+/// Header that identifies the original caller of a forwarded request.
 const CALLER_HEADER: &str = "swarm-caller";
-/// Says from where that request came.
+/// Header with the original source address of a forwarded request.
 const REMOTE_HEADER: &str = "swarm-remote";
 
-/// A service whose requests are answered by the leader, whichever manager they reach.
+/// Middleware that routes a service's requests to the leader.
 #[derive(Clone)]
 pub struct LeaderProxy<S> {
     inner: S,
@@ -53,8 +53,8 @@ pub struct LeaderProxy<S> {
 }
 
 impl<S> LeaderProxy<S> {
-    /// `inner` answers while this manager leads, and reads that `replica_reads` admits. `authorizer` decides who may pass on
-    /// requests of others. Callers are told `not_ready` where there is no leader.
+    /// Wraps `inner`, which serves all requests on the leader, and reads admitted by `replica_reads` on followers.
+    /// `authorizer` validates forwarding managers. `not_ready` provides the error message when there is no leader.
     pub fn new(
         inner: S,
         leader_state: LeaderWatch,
@@ -101,14 +101,14 @@ where
         let is_forwarded = restore_caller(&self.authorizer, &mut request)?;
         match wait_for_leader(&mut self.leader_state, &self.not_ready).await? {
             LeaderState::Local { term, .. } => {
-                // Only the leader authorizes: another manager's copy of the nodes may be old.
+                // Only the leader authorizes, because a follower's node list may be stale.
                 let mut response = self.handle_locally(request, term).await?;
                 self.replica_reads.set_version(&mut response);
                 Ok(response)
             }
-            // Two managers that take each other for the leader would pass it to and fro.
+            // Prevent a forwarding loop between two managers that each consider the other the leader.
             LeaderState::Remote { .. } if is_forwarded => {
-                let message = "the leader changed while the request was on its way: try again";
+                let message = "the leader changed while the request was being forwarded: try again";
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
             LeaderState::Remote { leader, term } => {
@@ -149,7 +149,7 @@ fn no_leader(not_ready: &NotReadyReason) -> Status {
     ApiError::NoLeader(not_ready.message()).into()
 }
 
-/// Sends the request to the leader, with the name of its caller.
+/// Forwards the request to the leader along with the caller's identity.
 async fn forward(
     peers: Peers,
     not_ready: &NotReadyReason,
@@ -159,7 +159,7 @@ async fn forward(
     let unreachable = |error: &dyn std::error::Error| {
         let (node_id, addr) = (&leader.node_id, peers.address(leader));
         let message = format!(
-            "manager {node_id} at {addr}, which led last, is out of reach ({}); {}",
+            "last known leader {node_id} at {addr} is unreachable ({}); {}",
             root_cause(error),
             not_ready.message()
         );
@@ -184,7 +184,7 @@ async fn forward(
     })
 }
 
-/// An older leader may refuse what is not built there, or not at all know the call. Then its release is the reason.
+/// Rewrites an `Unimplemented` response from a leader on an older release to point out the version mismatch.
 fn version_skew_error(
     authorizer: &Authorizer,
     leader: &str,
@@ -194,13 +194,13 @@ fn version_skew_error(
     let release =
         authorizer.older_release(leader).filter(|_| status.code() == Code::Unimplemented)?;
     Some(Status::unimplemented(format!(
-        "the leader refuses this, perhaps because {release}, which is older than this manager's: \
-         upgrade it ({})",
+        "request is not supported by the leader, possibly because {release}, which is older \
+         than this manager's version: upgrade the leader ({})",
         status.message()
     )))
 }
 
-/// Who leads; waits for a leader if there is none.
+/// Returns the leader state, waiting up to `LEADER_TIMEOUT` for an election.
 async fn wait_for_leader(
     leader_state: &mut LeaderWatch,
     not_ready: &NotReadyReason,
@@ -212,7 +212,7 @@ async fn wait_for_leader(
     }
 }
 
-/// The result of `work`; an error if the term ends first.
+/// Runs `future` to completion. Fails if the term is over first.
 async fn run_in_term<F: Future>(term: &CancellationToken, future: F) -> Result<F::Output, Status> {
     tokio::select! {
         output = future => Ok(output),
@@ -220,7 +220,7 @@ async fn run_in_term<F: Future>(term: &CancellationToken, future: F) -> Result<F
     }
 }
 
-/// Puts the original caller into the extensions of a request that a manager passed on. Tells whether it was passed on.
+/// Restores the original caller in the extensions of a forwarded request. Returns whether the request was forwarded.
 fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Result<bool, Status> {
     let remote = request.headers_mut().remove(REMOTE_HEADER);
     let Some(header) = request.headers_mut().remove(CALLER_HEADER) else {
@@ -228,19 +228,18 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     };
     let forwarder = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let from_manager = matches!(forwarder, Caller::Node { role: NodeRole::Manager, .. });
-    // A manager that was demoted or removed still has its certificate.
+    // A demoted or removed manager still holds a manager certificate.
     if !from_manager || authorizer.authorize(forwarder, RequiredRole::Admins).is_err() {
-        return Err(Status::permission_denied("only a manager may pass on a request"));
+        return Err(Status::permission_denied("only managers can forward requests"));
     }
     let forwarder = match forwarder {
         Caller::Node { node_id, .. } => ForwardedBy(node_id.clone()),
         _ => ForwardedBy(String::new()),
     };
     let caller = header.to_str().ok().and_then(decode);
-    let caller =
-        caller.ok_or_else(|| Status::invalid_argument("the caller header is malformed"))?;
+    let caller = caller.ok_or_else(|| Status::invalid_argument("malformed caller header"))?;
     let remote_addr = remote.and_then(|remote| remote.to_str().ok()?.parse().ok());
-    // In place of the manager's own address.
+    // Overwrite the forwarding manager's address.
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
     request.extensions_mut().insert(forwarder);
     request.extensions_mut().insert(caller);
@@ -250,7 +249,7 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
 fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let value = HeaderValue::try_from(encode(caller))
-        .map_err(|_| Status::internal("the caller's name does not fit in a header"))?;
+        .map_err(|_| Status::internal("caller identity is not a valid header value"))?;
     let connection = request.extensions().get::<TcpConnectInfo>();
     let remote = connection.and_then(|connection| connection.remote_addr);
     let remote = remote.and_then(|remote| HeaderValue::try_from(remote.to_string()).ok());
@@ -325,7 +324,7 @@ mod tests {
         }
     }
 
-    /// An authorizer of cluster `c1`, where `n1` is a manager, `demoted` is none any more and `removed` is gone.
+    /// Returns an authorizer for cluster `c1` with manager `n1`, former manager `demoted` and deleted node `removed`.
     async fn authorizer() -> Authorizer {
         let store = Store::standalone();
         let annotations = Some(Annotations { name: "default".into(), ..Default::default() });
@@ -370,7 +369,7 @@ mod tests {
             node(NodeRole::Worker),
             manager("demoted"),
             manager("removed"),
-            manager("never-heard-of"),
+            manager("unknown"),
             Caller::Local,
             Caller::Anonymous,
         ] {
@@ -385,10 +384,13 @@ mod tests {
     #[tokio::test]
     async fn unimplemented_error_reports_older_leader_version() {
         let authorizer = authorizer().await;
-        let unknown = Status::unimplemented("there is no such call").into_http::<Body>();
+        let unknown = Status::unimplemented("unknown method").into_http::<Body>();
         let status = version_skew_error(&authorizer, "old", &unknown).unwrap();
         assert!(status.message().contains("m2 (old) runs swarmd 0.9"), "{status}");
-        assert!(version_skew_error(&authorizer, "n1", &unknown).is_none(), "it is not the release");
+        assert!(
+            version_skew_error(&authorizer, "n1", &unknown).is_none(),
+            "error should not be attributed to the version"
+        );
         assert!(version_skew_error(&authorizer, "old", &Response::new(Body::empty())).is_none());
     }
 
@@ -415,7 +417,7 @@ mod tests {
         assert_eq!(
             source_addr(&request),
             connect_info("10.0.0.7:40000").remote_addr,
-            "a caller's own claim does not count"
+            "client-supplied address should be ignored"
         );
     }
 }

@@ -1,8 +1,8 @@
-//! Spare managers: where the user asked for it, a manager that was lost for long is replaced by a node that was set aside for
-//! this, and is a worker when it comes back.
+//! Automatic manager replacement. If enabled, a manager that has been unreachable for too long is replaced by a spare
+//! node, and is a worker when it returns.
 //!
-//! It only writes wishes, as a user would with `node promote` and `node demote`; the role manager carries them out. Runs on
-//! the leader: a new leader counts silence anew.
+//! The controller only sets desired roles, like `node promote` and `node demote`; the role manager applies them. Runs on
+//! the leader, and a new leader restarts the timers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,28 +16,28 @@ use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::raft::managers::Managers;
 
-/// The label of a node that may become a manager by itself; its value must be "true".
+/// Node label that marks a worker as eligible for automatic promotion. The value must be `true`.
 pub const LABEL: &str = "swarm.spare-manager";
-/// How long a manager must have been silent, unless the cluster says otherwise.
+/// Default time a manager must be unreachable before it is replaced.
 pub const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(600);
-/// How often the managers are looked at.
+/// Interval between manager reachability checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The next change of a role.
+/// A role change to apply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoleChange {
-    /// This worker is to be a manager.
+    /// Promote the worker with this node ID.
     Promote(String),
-    /// This manager is to be a worker.
+    /// Demote the manager with this node ID.
     Demote(String),
 }
 
-/// Since when managers have been silent, by node id, nanoseconds since the epoch.
+/// Time at which each unreachable manager went down, in nanoseconds since the epoch, by node ID.
 #[derive(Debug, Default)]
 pub struct Outages(BTreeMap<String, i64>);
 
 impl Outages {
-    /// Notes who answers and who does not.
+    /// Records which managers are currently unreachable.
     pub fn record(&mut self, members: &[MemberState], now: i64) {
         let unreachable = |m: &&MemberState| m.voter && !m.reachable && !m.is_leader;
         let unreachable: Vec<&str> =
@@ -48,7 +48,7 @@ impl Outages {
         }
     }
 
-    /// Those that have been silent for this long, the longest first.
+    /// Returns the managers that have been unreachable for at least `threshold`, longest first.
     fn expired(&self, now: i64, threshold: Duration) -> Vec<&str> {
         let threshold = nanos(threshold);
         let mut expired: Vec<(&String, &i64)> =
@@ -58,8 +58,8 @@ impl Outages {
     }
 }
 
-/// One step towards as many managers that answer as the cluster wants; `None` while there is nothing to do, no node to do it
-/// with, or a change of managers under way.
+/// Returns the next role change toward the target number of reachable managers. Returns `None` if no change is needed,
+/// no node is eligible, or another change is in progress.
 pub fn next_role_change(
     view: &View,
     members: &[MemberState],
@@ -86,17 +86,17 @@ fn replace_after(spec: &ClusterSpec) -> Duration {
     or_default(spec.manager_replace_after.as_ref(), DEFAULT_REPLACE_AFTER)
 }
 
-/// Whether some node's role is not what it is to be, or a manager is not one of the voters yet.
+/// Returns whether any node's role differs from its desired role, or a manager is not yet a voter.
 fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
     let is_voter = |node: &Node| members.iter().any(|m| m.voter && m.member.node_id == node.id);
     view.all::<Node>().any(|node| {
         let is_converged = node.spec.as_ref().is_some_and(|s| s.desired_role() == node.role());
-        // One that was promoted and is gone before it could join holds up nobody.
+        // A promoted node that went down before joining the Raft group does not block other changes.
         !is_converged || (node.role() == NodeRole::Manager && node.is_ready() && !is_voter(node))
     })
 }
 
-/// A ready worker that was set aside; of several the first by id.
+/// Returns the ready spare worker with the lowest ID.
 fn find_spare(view: &View) -> Option<&Node> {
     view.all::<Node>().find(|node| {
         let Some(spec) = &node.spec else { return false };
@@ -109,7 +109,7 @@ fn find_spare(view: &View) -> Option<&Node> {
     })
 }
 
-/// Takes the steps. Runs on the leader.
+/// Leader task that replaces unreachable managers.
 pub struct StandbyController {
     store: Store,
     managers: Managers,
@@ -117,12 +117,12 @@ pub struct StandbyController {
 }
 
 impl StandbyController {
-    /// Looks after `managers`, by the time of `clock`.
+    /// Creates a controller that monitors `managers`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { store, managers, clock }
     }
 
-    /// Runs until cancelled. An error means that this manager can no longer lead.
+    /// Runs until canceled. An error means that this manager cannot continue as leader.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let mut outages = Outages::default();
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
@@ -133,12 +133,13 @@ impl StandbyController {
                 continue;
             };
             match self.apply(&step).await {
-                Ok(()) => tracing::warn!(
-                    ?step,
-                    "changed a node's role: a manager has not answered for long"
-                ),
+                Ok(()) => {
+                    tracing::warn!(?step, "changed node role to replace an unreachable manager")
+                }
                 Err(error) if error.is_leadership_lost() => return Err(error.into()),
-                Err(error) => tracing::warn!(?step, %error, "could not replace a lost manager"),
+                Err(error) => {
+                    tracing::warn!(?step, %error, "failed to replace unreachable manager")
+                }
             }
         }
         Ok(())

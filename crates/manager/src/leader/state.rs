@@ -1,7 +1,7 @@
-//! Who leads, as the rest of this manager sees it: nobody, another manager, or this one with everything started.
+//! Leadership state shared by the components of a manager.
 //!
-//! Only `term` writes it. It carries a token that is cancelled when the term ends: whatever was begun under a leader ends with
-//! its term.
+//! Only `term` updates the state. It includes a token that is canceled at the end of the term, which stops all work
+//! started under that leader.
 
 use std::sync::Arc;
 
@@ -12,42 +12,42 @@ use tokio_util::sync::CancellationToken;
 use crate::dispatch::Dispatcher;
 use crate::logs::Broker;
 
-/// What only a leader has. Made anew each time that leadership is won.
+/// Leader-only services, recreated for each term.
 pub struct LeaderServices {
-    /// Agents' sessions and assignments.
+    /// Agent sessions and assignments.
     pub dispatcher: Dispatcher,
     /// Log subscriptions.
     pub broker: Broker,
 }
 
-/// Who leads.
+/// The current leader, from this manager's perspective.
 #[derive(Clone)]
 pub enum LeaderState {
-    /// No leader is known, or this manager has won but is not ready yet.
+    /// There is no known leader, or this manager was elected but is not ready yet.
     Unknown,
-    /// Another manager leads.
+    /// Another manager is the leader.
     Remote {
-        /// The manager that leads.
+        /// The leader's Raft member.
         leader: Member,
-        /// Cancelled when its term ends.
+        /// Canceled at the end of the leader's term.
         term: CancellationToken,
     },
-    /// This manager leads.
+    /// This manager is the leader.
     Local {
-        /// What was started for this term.
+        /// Services started for this term.
         services: Arc<LeaderServices>,
-        /// Cancelled when the term ends.
+        /// Canceled at the end of the term.
         term: CancellationToken,
     },
 }
 
 impl LeaderState {
-    /// Whether there is a leader.
+    /// Returns whether there is a leader.
     pub fn is_known(&self) -> bool {
         !matches!(self, Self::Unknown)
     }
 
-    /// What was started for the present term, if this manager leads.
+    /// Returns the current term's services if this manager is the leader.
     pub fn services(&self) -> Option<&Arc<LeaderServices>> {
         match self {
             Self::Local { services, .. } => Some(services),
@@ -56,5 +56,5 @@ impl LeaderState {
     }
 }
 
-/// Tells of every change of the leader.
+/// Receiver for leadership changes.
 pub type LeaderWatch = watch::Receiver<LeaderState>;

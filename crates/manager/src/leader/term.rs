@@ -1,8 +1,7 @@
-//! This manager's terms as the leader: when it wins leadership, everything that only a leader does is started; when it loses
-//! leadership, everything ends.
+//! Leadership lifecycle. Starts the leader-only actors when this manager is elected and stops them when it loses leadership.
 //!
-//! It is the only writer of the [`LeaderState`]. An actor that ends by itself ends the term: another manager takes over, or this
-//! one starts all of its actors anew. If that does not help either, the node is told to stop.
+//! This module is the only writer of [`LeaderState`]. If an actor exits unexpectedly, the term is aborted: either
+//! another manager takes over or this manager restarts all actors. Repeated failures shut the node down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,31 +31,31 @@ use crate::reconcile::autoscale;
 use crate::reconcile::rebalance::automatic;
 use crate::usage;
 
-/// How long actors may take to end when leadership does.
+/// Time allowed for actors to exit after leadership is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between an actor's death and the next try to lead: another manager has had time to take over.
+/// Delay before leading again after an actor failure, which allows another manager to take over.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// An actor may be the first to learn that leadership is lost. The replica says so within this time, also on a busy host.
+/// Maximum time for the replica to report a leadership loss that an actor detected first, even on a busy host.
 const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this many terms in a row that failed, this manager gives up: it will not lead any better the next time.
+/// Number of consecutive failed terms after which the failure is considered permanent.
 const MAX_FAILURES: u32 = 5;
-/// A term of at least this length was a success, even if it ended by a failure.
+/// Minimum duration of a term that resets the count of consecutive failures.
 const MIN_STABLE_TERM: Duration = Duration::from_secs(60);
 
-/// Runs this manager's terms, one after the other.
+/// Runs this manager's successive terms as leader.
 pub struct TermRunner {
     pub replica: Replica,
     pub store: Store,
     pub clock: Clock,
     pub local_id: String,
-    /// What to make of an empty store; only for the first manager of a new cluster.
+    /// Initial state for an empty store. Set only on the first manager of a new cluster.
     pub seed: Option<ClusterSeed>,
     pub leader_state: watch::Sender<LeaderState>,
     pub cancel: CancellationToken,
 }
 
 impl TermRunner {
-    /// Runs until cancelled. An error is final: the node must stop.
+    /// Runs until canceled. An error is fatal for the node.
     pub async fn run(self) -> Result<(), String> {
         let mut leadership = self.replica.leadership();
         let mut failures = 0;
@@ -67,20 +66,20 @@ impl TermRunner {
                 tokio::select! {
                     () = self.cancel.cancelled() => break,
                     changed = leadership.changed() => {
-                        changed.map_err(|_| "the replica has ended".to_owned())?;
+                        changed.map_err(|_| "Raft replica stopped".to_owned())?;
                     }
                 }
                 continue;
             }
             let start = Instant::now();
             let Err(reason) = self.run_term(&mut leadership, state.term).await else {
-                // Leadership that is lost to others is no failure.
+                // Losing an election is not a failure.
                 failures = 0;
                 continue;
             };
             failures = if start.elapsed() >= MIN_STABLE_TERM { 1 } else { failures + 1 };
             if failures >= MAX_FAILURES {
-                return Err(format!("this manager cannot lead: {reason}"));
+                return Err(format!("this manager cannot act as leader: {reason}"));
             }
             self.step_down(&reason).await;
         }
@@ -93,7 +92,7 @@ impl TermRunner {
         let current = self.leader_state.borrow().clone();
         let is_unchanged =
             matches!(current, LeaderState::Remote { leader: current, .. } if current == *leader);
-        // This manager was elected, but has yet to start its services.
+        // This manager was elected but has not started its services yet.
         if leader.node_id == self.local_id {
             self.publish(LeaderState::Unknown);
         } else if !is_unchanged {
@@ -102,7 +101,7 @@ impl TermRunner {
         }
     }
 
-    /// Says who leads now. Whatever was begun under the former leader ends.
+    /// Publishes the new leader state and cancels the previous term.
     fn publish(&self, state: LeaderState) {
         if let LeaderState::Remote { term, .. } | LeaderState::Local { term, .. } =
             self.leader_state.send_replace(state)
@@ -111,7 +110,7 @@ impl TermRunner {
         }
     }
 
-    /// Leads until leadership is lost or this manager stops (both fine), or something that a leader needs fails.
+    /// Runs one term. Returns `Ok` on leadership loss or shutdown, and an error if a leader component fails.
     async fn run_term(
         &self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -124,7 +123,7 @@ impl TermRunner {
             biased;
             () = self.cancel.cancelled() => Ok(()),
             result = leadership.wait_for(term_changed) => {
-                result.map(|_| ()).map_err(|_| "the replica has ended".to_owned())
+                result.map(|_| ()).map_err(|_| "Raft replica stopped".to_owned())
             }
             reason = self.lead(&term, &mut actors) => Err(reason),
         };
@@ -140,7 +139,7 @@ impl TermRunner {
         outcome
     }
 
-    /// Whether an actor's end was only the first sign that this manager stops or leads no more.
+    /// Returns whether an actor exited only because of a shutdown or leadership loss.
     async fn term_was_lost(
         &self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -154,27 +153,27 @@ impl TermRunner {
         }
     }
 
-    /// Starts everything and watches over it. Returns only with the reason why it cannot go on.
+    /// Starts and supervises the actors. Returns the reason for the first failure.
     async fn lead(&self, term: &CancellationToken, actors: &mut JoinSet<ActorExit>) -> String {
         while let Err(error) = self.take_over().await {
             if !is_timeout(&error) {
-                return format!("taking over failed: {error}");
+                return format!("failed to assume leadership: {error}");
             }
-            tracing::info!(%error, "this manager does not lead yet: too few managers answer");
+            tracing::info!(%error, "waiting for quorum before assuming leadership");
             tokio::time::sleep(RETRY_DELAY).await;
         }
         let services = Arc::new(self.start(term, actors));
         self.publish(LeaderState::Local { services, term: term.clone() });
-        tracing::info!("this manager leads");
+        tracing::info!("this manager is now the leader");
         match actors.join_next().await {
-            Some(Ok((name, Ok(())))) => format!("the {name} has ended"),
-            Some(Ok((name, Err(reason)))) => format!("the {name} has failed: {reason}"),
-            Some(Err(error)) => format!("an actor has panicked: {error}"),
+            Some(Ok((name, Ok(())))) => format!("{name} exited unexpectedly"),
+            Some(Ok((name, Err(reason)))) => format!("{name} failed: {reason}"),
+            Some(Err(error)) => format!("actor panicked: {error}"),
             None => "no actor was started".into(),
         }
     }
 
-    /// Reads all that is committed, and writes what must be there.
+    /// Applies all committed entries, then writes the initial cluster state and manager addresses if needed.
     async fn take_over(&self) -> Result<(), ApiError> {
         self.replica.read_barrier().await?;
         bootstrap::ensure(&self.store, &self.clock, self.seed.as_ref()).await?;
@@ -190,7 +189,7 @@ impl TermRunner {
         let address_sync =
             sync_manager_addresses(self.replica.clone(), store.clone(), self.clock.clone());
         let address_sync = term.clone().run_until_cancelled_owned(address_sync);
-        actors.spawn(async { ("manager addresses", address_sync.await.unwrap_or(Ok(()))) });
+        actors.spawn(async { ("manager address sync", address_sync.await.unwrap_or(Ok(()))) });
         let dispatcher = Dispatcher::with_managers(
             store.clone(),
             managers.clone(),
@@ -204,11 +203,11 @@ impl TermRunner {
             usage::run(dispatcher.usage(), store.clone(), self.clock.clone(), term.clone());
         actors.spawn(async {
             usage_recorder.await;
-            ("records of usage", Ok(()))
+            ("usage recorder", Ok(()))
         });
         let standby = StandbyController::new(store.clone(), managers.clone(), self.clock.clone());
         let standby = standby.run(term.clone());
-        actors.spawn(async { ("spare managers", standby.await.map_err(|e| e.to_string())) });
+        actors.spawn(async { ("standby controller", standby.await.map_err(|e| e.to_string())) });
         let roles =
             RoleManager::new(store.clone(), managers, self.clock.clone(), self.local_id.clone());
         let roles = roles.run(term.clone());
@@ -216,12 +215,13 @@ impl TermRunner {
         let transfer = transfer::run(self.replica.clone(), store.clone(), term.clone());
         actors.spawn(async {
             transfer.await;
-            ("succession", Ok(()))
+            ("leadership transfer", Ok(()))
         });
         let rotation = RotationReconciler::new(store.clone(), self.clock.clone()).run(term.clone());
-        actors.spawn(async { ("root rotation", rotation.await.map_err(|e| e.to_string())) });
+        actors.spawn(async { ("root CA rotation", rotation.await.map_err(|e| e.to_string())) });
         let secrets = tunnel_secret::run(store.clone(), self.clock.clone(), term.clone());
-        actors.spawn(async { ("tunnel secret", secrets.await.map_err(|e| e.to_string())) });
+        actors
+            .spawn(async { ("tunnel secret rotation", secrets.await.map_err(|e| e.to_string())) });
         let balancer = automatic::run(store.clone(), self.clock.clone(), term.clone());
         actors.spawn(async { ("balancer", balancer.await.map_err(|e| e.to_string())) });
         let liveness = dispatcher.clone().run();
@@ -236,12 +236,12 @@ impl TermRunner {
     }
 
     async fn step_down(&self, reason: &str) {
-        tracing::error!(reason, "this manager gives up leadership");
+        tracing::error!(reason, "stepping down as leader");
         let managers = Managers::Replicated(self.replica.clone());
         let transfer = async {
-            // Without another manager there is nobody to hand over to: then this one tries again.
+            // If no other manager is available, this manager starts a new term after the delay.
             if let Err(error) = managers.transfer_leadership().await {
-                tracing::debug!(%error, "no other manager could take over leadership");
+                tracing::debug!(%error, "failed to transfer leadership");
             }
             tokio::time::sleep(RETRY_DELAY).await;
         };
@@ -249,13 +249,14 @@ impl TermRunner {
     }
 }
 
-/// Whether managers did not answer in time. That is no reason to give leadership up: were they lost, it would end by itself, and
-/// on busy hosts the next leader would fare no better.
+/// Returns whether the other managers failed to respond in time. This does not warrant stepping down: if they are down,
+/// Raft revokes leadership anyway, and if the hosts are overloaded, the next leader would time out too.
 fn is_timeout(error: &ApiError) -> bool {
     matches!(error, ApiError::Store(StoreError::NoQuorum { .. } | StoreError::Timeout { .. }))
 }
 
-/// Writes down where managers are whenever the group's membership changes: a join may end between the change and its note.
+/// Saves the manager addresses to the store on every membership change, because a join may be interrupted before it
+/// records them.
 async fn sync_manager_addresses(
     replica: Replica,
     store: Store,
@@ -265,7 +266,7 @@ async fn sync_manager_addresses(
     loop {
         let members = group.borrow_and_update().clone();
         if let Err(error) = membership::record_addresses(&store, &clock, &members).await {
-            tracing::info!(%error, "could not write the managers' addresses to the store yet");
+            tracing::info!(%error, "failed to save manager addresses; retrying");
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
@@ -275,5 +276,5 @@ async fn sync_manager_addresses(
     }
 }
 
-/// Which actor ended, and how.
+/// Name and result of an exited actor.
 type ActorExit = (&'static str, Result<(), String>);

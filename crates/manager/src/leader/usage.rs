@@ -1,4 +1,4 @@
-//! The usage service of every manager: answers from the records of the present term, if this manager leads.
+//! The `Usage` gRPC service. Responds from the current term's usage records if this manager is the leader.
 
 use swarm_api::*;
 use tonic::{Request, Response, Status};

@@ -1,5 +1,5 @@
-//! Brings readers and nodes together: one task per reader drives its subscription until everything is read or the reader is
-//! gone.
+//! Connects log subscribers to nodes. One task per subscriber drives its subscription until all logs are read or the
+//! subscriber disconnects.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,15 +20,16 @@ use super::listener::Listeners;
 use super::subscription::Subscription;
 use crate::error::ApiError;
 
-/// Batches queued between a node and its reader. Each has up to 1 MiB and stays in memory while the reader stalls.
+/// Number of batches buffered per subscriber. Each batch is up to 1 MiB and is held in memory while the subscriber is stalled.
 const BUFFERED_BATCHES: usize = 4;
-/// Gaps that a node tells at once, and bytes of each: they are warnings on the reader's terminal.
+/// Maximum number of read errors per message. They are printed as warnings on the subscriber's terminal.
 const MAX_READ_ERRORS: usize = 16;
+/// Maximum length of a read error, in bytes.
 const MAX_READ_ERROR_LEN: usize = 300;
-/// How often deadlines are looked at while somebody is waited for.
+/// Interval between deadline checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The leader's log broker. Clones share it.
+/// The leader's log broker. Clones share the same state.
 #[derive(Clone)]
 pub struct Broker {
     shared: Arc<Shared>,
@@ -49,7 +50,7 @@ struct State {
 
 struct Subscriber {
     subscription: Subscription,
-    /// Wakes the reader's task: a node has answered or listens anew.
+    /// Wakes the subscriber's task when a node finishes or reconnects.
     wake: Arc<Notify>,
 }
 
@@ -60,13 +61,14 @@ impl Shared {
 }
 
 impl Broker {
-    /// A broker without readers. All of its tasks end with `cancel`.
+    /// Creates a broker. Canceling `cancel` stops all of its tasks.
     pub fn new(store: Store, cancel: CancellationToken) -> Self {
         let shared = Arc::new(Shared { store, state: Mutex::default() });
         Self { shared, tasks: TaskTracker::new(), cancel }
     }
 
-    /// Reads logs: messages and gaps until everything is read, or for as long as they are received if it follows.
+    /// Subscribes to logs. The channel yields messages and read errors until all logs are read or, in follow mode, until
+    /// the receiver is dropped.
     pub fn subscribe(
         &self,
         request: SubscribeLogsRequest,
@@ -82,13 +84,14 @@ impl Broker {
         self.shared.state().subscribers.insert(id.clone(), subscriber);
         let driver = Driver { shared: Arc::clone(&self.shared), id, sink, wake, commits, follow };
         let cancel = self.cancel.clone();
-        // The work after each commit is charged to the reader. The end of the term does not wait for a throttled one.
+        // Per-commit work is charged to the subscriber's budget. The end of the term aborts the task instead of waiting
+        // for a throttled subscriber.
         let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
         self.tasks.spawn(cancel.run_until_cancelled_owned(task));
         Ok(messages)
     }
 
-    /// The node takes requests from now on.
+    /// Registers a node as a listener and returns its stream of subscription requests.
     pub fn listen(&self, node_id: &str) -> mpsc::Receiver<SubscriptionMessage> {
         let mut state = self.shared.state();
         let requests = state.listeners.open(node_id);
@@ -100,7 +103,8 @@ impl Broker {
         requests
     }
 
-    /// Hands on what a node has read. False: nobody reads it any more, the node should stop.
+    /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and the node should stop
+    /// publishing.
     pub async fn publish(&self, node_id: &str, message: PublishLogsMessage) -> bool {
         let accepted = {
             let mut state = self.shared.state();
@@ -116,7 +120,7 @@ impl Broker {
             sanitize_read_errors(&self.shared.store.view(), node_id, message.read_errors);
         let batch = SubscribeLogsMessage { messages, read_errors };
         let empty = batch.messages.is_empty() && batch.read_errors.is_empty();
-        // A slow reader slows its nodes down, and nobody else.
+        // A slow subscriber applies backpressure only to its own publishers.
         if !empty && sink.send(batch).await.is_err() {
             return false;
         }
@@ -131,7 +135,7 @@ impl Broker {
         true
     }
 
-    /// Lasts as long as the term, and until the last reader's task has ended with it.
+    /// Runs until the term is over and all subscriber tasks have exited.
     pub async fn run(self) {
         self.cancel.cancelled().await;
         self.tasks.close();
@@ -139,7 +143,8 @@ impl Broker {
     }
 }
 
-/// Limits a node's warnings and attributes each to the node, so that it cannot pass for a manager's or another node's.
+/// Truncates a node's read errors and prefixes each with the node name, so that they cannot be mistaken for messages
+/// from a manager or another node.
 fn sanitize_read_errors(view: &View, node_id: &str, mut read_errors: Vec<String>) -> Vec<String> {
     let node = view.get::<Node>(node_id).map_or(node_id, Node::trusted_name);
     read_errors.truncate(MAX_READ_ERRORS);
@@ -150,7 +155,7 @@ fn sanitize_read_errors(view: &View, node_id: &str, mut read_errors: Vec<String>
     read_errors
 }
 
-/// Ids for what the reader named.
+/// Resolves the service and task references in `selector` to IDs.
 fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError> {
     let not_found = |error: ResolveError, reference: &str| match error {
         ResolveError::NotFound { .. } => {
@@ -174,13 +179,13 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
         list.shrink_to_fit();
     }
     if ids.service_ids.is_empty() && ids.task_ids.is_empty() {
-        Err(ApiError::Invalid("name a service or a task whose logs to read".into()))
+        Err(ApiError::Invalid("log selector must specify at least one service or task".into()))
     } else {
         Ok(ids)
     }
 }
 
-/// Drives one reader's subscription.
+/// Task state that drives one subscription.
 struct Driver {
     shared: Arc<Shared>,
     id: String,
@@ -210,7 +215,7 @@ impl Driver {
                 () = self.sink.closed() => return,
                 () = self.wake.notified() => false,
                 () = tokio::time::sleep(POLL_INTERVAL) => false,
-                // New tasks matter to who follows; a node that goes down matters to everyone.
+                // Only follow mode picks up new tasks, but every subscription needs the new view to detect down nodes.
                 commit = self.commits.next() => {
                     if commit.is_err() {
                         self.commits.resync();
@@ -222,7 +227,7 @@ impl Driver {
         }
     }
 
-    /// One look at the subscription: its gaps, and whether it is finished.
+    /// Advances the subscription. Returns new read errors and whether it is finished.
     fn step(&self, view: &View, discover: bool) -> (Vec<String>, bool) {
         let now = Instant::now();
         let mut guard = self.shared.state();
@@ -236,7 +241,7 @@ impl Driver {
     }
 }
 
-/// However it ends, also cancelled: the nodes are told, and the reader's stream ends.
+/// Notifies the nodes and closes the subscriber's stream, including on cancellation.
 impl Drop for Driver {
     fn drop(&mut self) {
         let mut guard = self.shared.state();

@@ -1,33 +1,33 @@
-//! The agents that are listening for subscriptions.
+//! Registry of agents listening for log subscriptions.
 
 use std::collections::HashMap;
 
 use swarm_api::SubscriptionMessage;
 use tokio::sync::mpsc;
 
-/// Requests on their way to one agent; it takes each at once, so more means that it is stuck.
+/// Capacity of an agent's request queue. Agents consume requests immediately, so a full queue indicates a stuck agent.
 const QUEUE_CAPACITY: usize = 256;
 
-/// Open streams by node id. A new stream of a node ends its old one.
+/// Open streams by node ID. A node's new stream replaces its previous one.
 #[derive(Default)]
 pub struct Listeners {
     nodes: HashMap<String, mpsc::Sender<SubscriptionMessage>>,
 }
 
 impl Listeners {
-    /// The node listens from now on.
+    /// Registers a stream for the node.
     pub fn open(&mut self, node_id: &str) -> mpsc::Receiver<SubscriptionMessage> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         self.nodes.insert(node_id.to_owned(), sender);
         receiver
     }
 
-    /// Whether the message is on its way.
+    /// Queues `message` for the node. Returns whether it was queued.
     pub fn send(&mut self, node_id: &str, message: SubscriptionMessage) -> bool {
         let Some(sender) = self.nodes.get(node_id) else { return false };
         match sender.try_send(message) {
             Ok(()) => true,
-            // Stuck or gone: as good as not there. Dropping the sender makes the agent connect anew.
+            // The agent is stuck or disconnected. Dropping the sender forces it to reconnect.
             Err(_) => {
                 self.nodes.remove(node_id);
                 false
@@ -35,7 +35,7 @@ impl Listeners {
         }
     }
 
-    /// Whether the node listens.
+    /// Returns whether the node has an open stream.
     pub fn is_connected(&self, node_id: &str) -> bool {
         self.nodes.get(node_id).is_some_and(|sender| !sender.is_closed())
     }

@@ -1,6 +1,6 @@
-//! One reader's subscription: which nodes were asked for which tasks, which have answered, and what is missing.
+//! State of one log subscription: the tasks requested from each node, their progress, and read errors.
 //!
-//! It decides only: the clock comes in, messages and gaps go out.
+//! Pure logic: the caller supplies the current time and delivers the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,17 +15,17 @@ use tokio::time::Instant;
 
 use super::listener::Listeners;
 
-/// How long a node may take to (re)open its listening stream.
+/// Time allowed for a node to open or reopen its listener stream.
 pub const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node that was asked may be silent.
+/// Maximum time without a message from a node that has an outstanding request.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The tasks of one node, and how far their logs have been read.
+/// A node's selected tasks and read progress.
 struct NodeProgress {
-    // Service by task.
+    // Service ID by task ID.
     tasks: BTreeMap<String, String>,
     pending: BTreeSet<String>,
-    // It was asked before: what it had has been read, only what is new is wanted.
+    // The node reconnected. Its existing lines were already read, so only new lines are requested.
     resumed: bool,
     requested: bool,
     done: bool,
@@ -33,7 +33,7 @@ struct NodeProgress {
     last_activity: Instant,
 }
 
-/// A reader's subscription.
+/// A client's log subscription.
 pub struct Subscription {
     id: String,
     selector: LogSelector,
@@ -54,12 +54,12 @@ impl Subscription {
         Self { id, selector, options, sink, nodes, unscheduled }
     }
 
-    /// Where its messages go.
+    /// Returns the sender for the subscriber's messages.
     pub fn sink(&self) -> mpsc::Sender<SubscribeLogsMessage> {
         self.sink.clone()
     }
 
-    /// Takes in tasks of `view` that it does not know yet. Returns gaps.
+    /// Adds newly selected tasks from `view`. Returns read errors.
     pub fn discover(&mut self, view: &View, now: Instant) -> Vec<String> {
         let mut read_errors = Vec::new();
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
@@ -82,16 +82,16 @@ impl Subscription {
         read_errors
     }
 
-    /// A task that never ran has no log; one that is about to run will have one.
+    /// Returns whether the task has logs or, in follow mode, may produce them later.
     fn is_readable(&self, task: &Task) -> bool {
         has_started(task) || (self.options.follow && !task.is_terminal())
     }
 
-    /// Asks nodes that were not asked yet, gives up on those that do not answer. Returns gaps.
+    /// Sends pending requests and times out unresponsive nodes. Returns read errors.
     pub fn advance(&mut self, listeners: &mut Listeners, view: &View, now: Instant) -> Vec<String> {
         let mut read_errors = Vec::new();
         let follow = self.options.follow;
-        // While the reader does not read, nobody else can be blamed for silence.
+        // Do not time out nodes that are blocked by a stalled subscriber.
         let stalled = self.sink.capacity() == 0;
         for (node_id, progress) in &mut self.nodes {
             if !progress.pending.is_empty() {
@@ -108,24 +108,24 @@ impl Subscription {
             } else if stalled {
                 progress.last_activity = now;
             } else if !follow && !progress.done && !listeners.is_connected(node_id) {
-                read_errors.push(format!("node {} went away", hostname(view, node_id)));
+                read_errors.push(format!("node {} disconnected", hostname(view, node_id)));
                 progress.done = true;
             } else if !follow && !progress.done && progress.is_idle_for(now, RESPONSE_TIMEOUT) {
                 let secs = RESPONSE_TIMEOUT.as_secs();
                 let node = hostname(view, node_id);
-                read_errors.push(format!("node {node} did not answer within {secs} s"));
+                read_errors.push(format!("node {node} did not respond within {secs} s"));
                 progress.done = true;
             }
         }
         read_errors
     }
 
-    /// Whether every node has said everything; never while it follows.
+    /// Returns whether all nodes have sent their logs. Always `false` in follow mode.
     pub fn is_finished(&self) -> bool {
         !self.options.follow && self.nodes.values().all(|progress| progress.done)
     }
 
-    /// A node listens anew: what it was asked before is forgotten there.
+    /// Handles a node reconnecting. The node has lost its earlier requests, so follow mode repeats them.
     pub fn listener_opened(&mut self, node_id: &str, now: Instant) {
         let follow = self.options.follow;
         let Some(progress) = self.nodes.get_mut(node_id) else { return };
@@ -137,7 +137,8 @@ impl Subscription {
         progress.last_activity = now;
     }
 
-    /// What `node_id` may publish of `messages`: lines of tasks that it was asked for, named by what is known here.
+    /// Filters `messages` to the tasks requested from `node_id` and overwrites their node and service IDs with trusted
+    /// values. Returns `None` if the node is not part of the subscription.
     pub fn accept(
         &mut self,
         node_id: &str,
@@ -151,7 +152,7 @@ impl Subscription {
             let Some(service_id) = progress.tasks.get(&context.task_id) else { return false };
             node_id.clone_into(&mut context.node_id);
             service_id.clone_into(&mut context.service_id);
-            // A line's end within it would begin one that reads as another task's.
+            // An embedded newline could be used to forge a line from another task.
             let newlines = message.data.iter_mut().filter(|byte| **byte == b'\n');
             newlines.for_each(|byte| *byte = b' ');
             true
@@ -159,14 +160,14 @@ impl Subscription {
         Some(messages)
     }
 
-    /// The node has sent everything it has.
+    /// Marks the node's logs as complete.
     pub fn finish(&mut self, node_id: &str) {
         if let Some(progress) = self.nodes.get_mut(node_id) {
             progress.done = true;
         }
     }
 
-    /// Tells the nodes that still read for it to stop.
+    /// Sends a close request to the nodes that are still publishing.
     pub fn close(&self, listeners: &mut Listeners) {
         for (node_id, progress) in &self.nodes {
             if progress.requested && !progress.done {
@@ -234,8 +235,8 @@ fn has_started(task: &Task) -> bool {
     task.state() >= TaskState::Starting && task.state() != TaskState::Rejected
 }
 
-/// In each place the tasks that run or are to, and where none does yet the one that did last: why it ended is what people
-/// look for.
+/// Returns the non-terminal tasks of each slot. If none of them has started, also returns the most recent task that ran,
+/// because its logs show why it exited.
 fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
     let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
     for task in tasks {

@@ -22,7 +22,7 @@ async fn add(store: &Store, task: Task) {
     store.transact(0, |tx| tx.create(task.clone())).await.map_err(|e: StoreError| e).unwrap();
 }
 
-/// A swarm with service `web`, nodes n1 and n2, and a broker.
+/// Creates a store with service `web` and nodes `n1` and `n2`, and a broker.
 async fn setup() -> (Store, Broker) {
     let store = Store::standalone();
     let annotations = Some(Annotations { name: "web".into(), ..Annotations::default() });
@@ -60,7 +60,7 @@ fn line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLogsMe
     }
 }
 
-/// Everything until the stream ends: lines and gaps.
+/// Collects all lines and read errors until the stream closes.
 async fn drain(mut messages: mpsc::Receiver<SubscribeLogsMessage>) -> (Vec<String>, Vec<String>) {
     let (mut lines, mut read_errors) = (Vec::new(), Vec::new());
     while let Some(batch) = messages.recv().await {
@@ -104,7 +104,7 @@ async fn reports_unresponsive_node() {
     add(&store, task("t1", "n1")).await;
     let _requests = broker.listen("n1");
     let (_, read_errors) = drain(subscribe(&broker, false)).await;
-    assert_eq!(read_errors, ["node n1 did not answer within 10 s"]);
+    assert_eq!(read_errors, ["node n1 did not respond within 10 s"]);
 }
 
 #[tokio::test(start_paused = true)]

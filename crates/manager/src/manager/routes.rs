@@ -1,5 +1,4 @@
-//! All services of a manager in one place: which are answered by the leader, whichever manager is asked,
-//! and which by each manager itself.
+//! The manager's gRPC routing table. Defines which services are forwarded to the leader and which are served locally.
 
 use std::sync::Arc;
 
@@ -41,10 +40,11 @@ use crate::raft::membership::MembershipService;
 use crate::raft::replica_read::ReplicaReads;
 use crate::raft::service::{MAX_MESSAGE_SIZE, RaftService};
 
-/// Largest request that a client or agent may send, bytes: a config of 1,000 KiB or a batch of task statuses fits.
+/// Maximum size of a client or agent request, in bytes. Fits a 1,000 KiB config or a batch of task statuses.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
 
-/// Largest message with lines of logs, bytes: nodes send less than 1 MiB at a time, and some wait for a slow reader.
+/// Maximum size of a log message, in bytes. Nodes send less than 1 MiB at a time, and several messages may be buffered
+/// for a slow subscriber.
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 pub fn routes(inner: &Inner) -> Routes {
@@ -117,7 +117,7 @@ pub fn routes(inner: &Inner) -> Routes {
         .prepare()
 }
 
-/// Makes the proxies that pass requests on to the leader.
+/// Factory for [`LeaderProxy`] wrappers.
 struct Proxies<'a> {
     inner: &'a Inner,
     authorizer: Authorizer,
@@ -125,7 +125,7 @@ struct Proxies<'a> {
 }
 
 impl Proxies<'_> {
-    /// The proxy before `service`.
+    /// Wraps `service` in a leader proxy.
     fn wrap<S>(&self, service: S) -> LeaderProxy<S> {
         let Inner { leader_state, peers, not_ready, .. } = self.inner;
         LeaderProxy::new(

@@ -1,4 +1,4 @@
-//! Managers over real TLS connections on loopback.
+//! Manager tests over real TLS connections on loopback.
 
 use std::net::SocketAddr;
 use std::time::{Instant, SystemTime};
@@ -19,7 +19,7 @@ mod callers;
 mod identity;
 mod retries;
 
-/// What the node crate answers with, for a manager without a node.
+/// Stand-in for the discovery service that the node crate normally provides.
 struct DiscoveryService(Manager);
 
 #[tonic::async_trait]
@@ -40,7 +40,7 @@ impl manager_discovery_server::ManagerDiscovery for DiscoveryService {
     }
 }
 
-/// A manager that serves; stops when dropped.
+/// A manager with a listener. Stops serving when dropped.
 struct Host {
     manager: Manager,
     credentials: Credentials,
@@ -63,7 +63,7 @@ async fn listen() -> (TcpListener, SocketAddr) {
     (listener, addr)
 }
 
-/// Accepts until cancelled, as a node does.
+/// Accepts connections until canceled, like a node's listener.
 fn serve(manager: &Manager, credentials: &Credentials, listener: TcpListener) -> CancellationToken {
     let serving = CancellationToken::new();
     let (sender, connections) = tokio::sync::mpsc::channel(16);
@@ -126,7 +126,7 @@ async fn bootstrap() -> Host {
     Host { manager, credentials, addr, dir, serving }
 }
 
-/// Joins as a manager through `remote`, by token.
+/// Joins as a manager through `remote` using a join token.
 async fn join(remote: &Host, token: &str) -> Host {
     let token: JoinToken = token.parse().unwrap();
     let root = fetch_root(&remote.addr.to_string(), &token).await.unwrap();
@@ -182,7 +182,7 @@ impl Host {
         self.credentials.identity().node_id.clone()
     }
 
-    /// Starts again, on another port of the same host.
+    /// Restarts the manager on a different port.
     async fn restart_on_new_port(&mut self) {
         let (listener, addr) = listen().await;
         let remotes = Vec::new();
@@ -193,13 +193,13 @@ impl Host {
     }
 
     async fn stop(&self) {
-        // Its listener last: it must hear that another leads before it goes.
+        // Close the listener last, so that the manager is notified of its successor before it exits.
         self.manager.shutdown().await;
         self.serving.cancel();
     }
 }
 
-/// Repeats `attempt` until it succeeds.
+/// Retries `attempt` until it succeeds. Panics after `TIMEOUT`.
 async fn retry<T, E: std::fmt::Display>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -233,7 +233,7 @@ async fn follower_forwards_requests_and_takes_over_leadership() {
     let token = first.manager_token().await;
     let second = join(&first, &token).await;
     let third = join(&second, &token).await;
-    // Asked at a follower, written by the leader.
+    // The follower forwards the write to the leader.
     retry(|| third.add_secret("one")).await;
     let nodes = retry(|| second.nodes()).await;
     let leaders = nodes.iter().filter(|n| n.manager_status.as_ref().is_some_and(|s| s.leader));
@@ -274,7 +274,7 @@ async fn demoted_manager_leaves_raft_and_loses_access() {
     retry(|| demote(&first, &demoted_id)).await;
     retry(|| check_role(&first, &demoted_id, NodeRole::Worker)).await;
     assert_eq!(first.manager.managers().len(), 2);
-    // Its certificate still says manager; the store knows better.
+    // The certificate still has the manager role, but the store takes precedence.
     let mut control =
         ControlClient::new(third.credentials.channel(&first.addr.to_string()).unwrap());
     let status = control.list_nodes(ListNodesRequest::default()).await.unwrap_err();
@@ -324,7 +324,7 @@ async fn forwarded_stream_fails_when_leader_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_leader_crash() {
-    // Its own runtime: dropping it, and Raft's threads with the host, is as sudden as a kill.
+    // Use a separate runtime. Dropping it, along with the host's Raft threads, simulates a crash.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let first = runtime.spawn(bootstrap()).await.unwrap();
     let second = join(&first, &first.manager_token().await).await;

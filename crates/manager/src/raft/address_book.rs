@@ -1,9 +1,10 @@
-//! The managers' present addresses: those of the group's membership, replaced by what managers that moved have told of
-//! themselves. A leader can write a new address into the membership only with a majority, and a majority may not find each
-//! other without it. So an address that was told counts at once and survives a restart. It is dropped as soon as the
-//! membership has a new one.
+//! Current manager addresses: the Raft membership, overridden by addresses announced by managers that have moved.
+//! Committing a new address requires a quorum, which may be impossible to form without that address. An announced
+//! address therefore takes effect immediately and is persisted across restarts. It is discarded once the membership has
+//! a new address.
 //!
-//! It proves nothing: only what a node has said of itself over mutual TLS may be noted here.
+//! The address book performs no authentication. Callers must record only addresses that a node announced for itself over
+//! mutual TLS.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,38 +15,39 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_raft_store::Member;
 
-/// Longest address that is noted, bytes: a host name and a port.
+/// Maximum length of an address (hostname and port), in bytes.
 const MAX_ADDRESS_LEN: usize = 260;
-/// Most managers that are noted; clusters have fewer than ten.
+/// Maximum number of entries. Real clusters have fewer than ten managers.
 const MAX_MANAGERS: usize = 256;
 
-/// The addresses of all managers. Clones share it.
+/// Addresses of all managers. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct AddressBook(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    // Without a file, the addresses are lost with the process.
+    // `None` keeps the addresses in memory only.
     file: Option<PathBuf>,
     entries: Mutex<BTreeMap<String, AddressEntry>>,
 }
 
-/// The address of one manager.
+/// A manager's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AddressEntry {
     addr: String,
-    /// What the membership said when `addr` was told; empty if that is not known.
+    /// Address in the Raft membership when `addr` was announced, or empty if unknown.
     committed: String,
 }
 
 impl AddressBook {
-    /// A book that saves in `file` what managers have told. If the file cannot be read, they will tell it again.
+    /// Opens an address book that persists announced addresses in `file`. An unreadable file is ignored, because
+    /// managers repeat their announcements.
     pub fn open(file: &Path) -> Self {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => {
-                tracing::warn!(file = %file.display(), %error, "could not read addresses");
+                tracing::warn!(file = %file.display(), %error, "failed to read manager addresses");
                 String::new()
             }
         };
@@ -53,13 +55,13 @@ impl AddressBook {
         Self(Arc::new(Inner { file: Some(file.to_owned()), entries }))
     }
 
-    /// Where to reach `member`, whose address may be one that it had earlier.
+    /// Returns the current address of `member`, which may differ from `member.addr`.
     pub fn address(&self, member: &Member) -> String {
         let entries = self.entries();
         entries.get(&member.node_id).map_or_else(|| member.addr.clone(), |entry| entry.addr.clone())
     }
 
-    /// Node ids and addresses of all that are in it.
+    /// Returns all node IDs and addresses.
     pub fn addresses(&self) -> Vec<(String, String)> {
         self.entries()
             .iter()
@@ -67,7 +69,7 @@ impl AddressBook {
             .collect()
     }
 
-    /// Takes the addresses of the membership. One that it had before does not replace what was told since.
+    /// Applies the Raft membership. An unchanged membership address does not override a later announcement.
     pub fn sync(&self, members: &[Member]) {
         let mut entries = self.entries();
         let before = serialize(&entries);
@@ -82,7 +84,7 @@ impl AddressBook {
         self.save_if_changed(&before, &entries);
     }
 
-    /// What the node has told of itself. Returns whether it is new.
+    /// Records an address announced by a node. Returns whether the entry changed.
     pub fn record(&self, node_id: &str, addr: &str) -> bool {
         let mut entries = self.entries();
         let full = entries.len() >= MAX_MANAGERS && !entries.contains_key(node_id);
@@ -110,12 +112,12 @@ impl AddressBook {
             return;
         }
         if let Err(error) = swarm_disk::write_atomic(file, 0o600, text.as_bytes()) {
-            tracing::warn!(file = %file.display(), %error, "could not save addresses");
+            tracing::warn!(file = %file.display(), %error, "failed to save manager addresses");
         }
     }
 }
 
-/// What is saved: the addresses that the membership does not have.
+/// Serializes the addresses that differ from the Raft membership.
 fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
     let overrides = entries.iter().filter(|(_, entry)| entry.addr != entry.committed);
     let line = |(node_id, entry): (&String, &AddressEntry)| {
@@ -157,13 +159,13 @@ mod tests {
         assert_eq!(book.address(&old), "a:1");
         book.sync(std::slice::from_ref(&old));
         assert!(book.record("m1", "b:1") && !book.record("m1", "b:1"));
-        // The membership repeats itself.
+        // The membership is unchanged.
         book.sync(std::slice::from_ref(&old));
         assert_eq!(book.address(&old), "b:1");
-        // It has caught up, and then it moved again while this manager was told nothing.
+        // The membership catches up, then changes again without an announcement.
         book.sync(&[member("m1", "b:1")]);
         book.sync(&[member("m1", "c:1")]);
-        assert_eq!(book.address(&old), "c:1", "a caller's own idea of the address is older");
+        assert_eq!(book.address(&old), "c:1", "the caller's stale address should be ignored");
         book.sync(&[]);
         assert_eq!((book.addresses().len(), book.address(&old).as_str()), (0, "a:1"));
     }

@@ -1,7 +1,7 @@
-//! Telling other nodes where this manager is, and learning from them where the other managers are.
+//! Manager discovery: announces this manager's address and collects the addresses of other managers.
 //!
-//! What a node says of others is only a hint: it is noted once the other has answered at that address and proved by its
-//! certificate to be that node. Answering such calls is the node crate's: workers pass on what they were told, too.
+//! An address reported by a third party is only a hint. It is recorded after the manager responds at that address with a
+//! matching certificate. The server side is in the node crate, because workers also relay announcements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,48 +14,48 @@ use swarm_raft_store::Member;
 
 use crate::raft::address_book::AddressBook;
 
-/// How long a node may take to answer: connecting alone takes up to three seconds.
+/// Timeout for an announcement. Connecting alone can take three seconds.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Hints that are followed in one round.
+/// Maximum number of hints followed per round.
 const MAX_HINTS: usize = 16;
 
-/// An address to announce this manager at.
+/// Recipient of an announcement.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
-    /// `host:port`.
+    /// Address as `host:port`.
     pub addr: String,
-    /// Which node must answer there; `None`: any manager.
+    /// Expected node ID. `None` accepts any manager.
     pub node_id: Option<String>,
 }
 
 impl Target {
-    /// Whatever manager answers at `addr`.
+    /// Creates a target that accepts any manager at `addr`.
     pub fn any(addr: impl Into<String>) -> Self {
         Self { addr: addr.into(), node_id: None }
     }
 
-    /// The node `node_id` and no other.
+    /// Creates a target that accepts only the node `node_id`.
     pub fn node(addr: impl Into<String>, node_id: impl Into<String>) -> Self {
         Self { addr: addr.into(), node_id: Some(node_id.into()) }
     }
 }
 
-/// How an announcement ended.
+/// Result of an announcement.
 pub struct AnnounceResult {
-    /// Who was told.
+    /// The recipient.
     pub target: Target,
-    /// Its answer, or why there is none.
+    /// The response or error message.
     pub response: Result<AnnounceResponse, String>,
 }
 
 impl AnnounceResult {
-    /// Whether a manager answered.
+    /// Returns whether the response came from a manager.
     pub fn is_manager(&self) -> bool {
         self.response.as_ref().is_ok_and(|response| !response.addr.is_empty())
     }
 }
 
-/// Asks `target`, and tells it that this manager is at `own`, unless that is empty.
+/// Queries `target` for manager addresses and announces `local_addr`, unless it is empty.
 pub async fn announce(
     credentials: &Credentials,
     target: &Target,
@@ -70,11 +70,11 @@ pub async fn announce(
     match tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(cause(&status)),
-        Err(_) => Err(format!("no answer within {} s", ANNOUNCE_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", ANNOUNCE_TIMEOUT.as_secs())),
     }
 }
 
-/// Why a call failed: the innermost error that is known, such as the kernel's for a connection.
+/// Returns the innermost error message of a failed RPC, such as the OS error for a connection failure.
 pub fn cause(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         Some(error) => root_cause(error),
@@ -82,7 +82,7 @@ pub fn cause(status: &tonic::Status) -> String {
     }
 }
 
-/// The innermost source of an error.
+/// Returns the message of the innermost error source.
 pub fn root_cause(error: &dyn std::error::Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -91,19 +91,19 @@ pub fn root_cause(error: &dyn std::error::Error) -> String {
     last.to_string()
 }
 
-/// Tells where this manager is, and notes where the others are.
+/// Announces this manager's address and records the addresses of other managers.
 #[derive(Clone)]
 pub struct Announcer {
-    /// Prove to others which node this is.
+    /// Credentials that authenticate this node.
     pub credentials: Credentials,
-    /// Where the addresses of others are noted.
+    /// Address book for discovered managers.
     pub book: AddressBook,
-    /// `host:port` of this manager.
+    /// This manager's address as `host:port`.
     pub advertise_addr: String,
 }
 
 impl Announcer {
-    /// Tells all targets at once, and then those of `members` that they have heard of elsewhere.
+    /// Announces to all `targets` concurrently, then to any `members` that the targets report at other addresses.
     pub async fn announce(&self, targets: Vec<Target>, members: &[Member]) -> Vec<AnnounceResult> {
         let results = join_all(targets.into_iter().map(|target| self.announce_to(target))).await;
         let contacted: BTreeSet<&str> = results.iter().map(|t| t.target.addr.as_str()).collect();
@@ -130,7 +130,7 @@ impl Announcer {
         AnnounceResult { target, response }
     }
 
-    /// Notes a manager where it was found, once it has proved which one it is.
+    /// Records a manager's address after verifying its node ID.
     async fn verify_and_record(
         &self,
         target: &Target,
@@ -144,7 +144,7 @@ impl Announcer {
             announce(&self.credentials, &pinned, &self.advertise_addr).await?;
         }
         if self.book.record(&response.node_id, &target.addr) {
-            tracing::info!(manager = response.node_id, addr = target.addr, "a manager was found");
+            tracing::info!(manager = response.node_id, addr = target.addr, "discovered manager");
         }
         Ok(response)
     }

@@ -1,5 +1,5 @@
-//! The way into the group of managers, and back under a new address: this replica takes a raft id, tells the managers where it
-//! is, and asks those that it finds until one lets it in.
+//! Joining the Raft group, and rejoining after an address change. The replica picks a Raft ID, announces its address,
+//! and sends join requests to the managers it discovers until one succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use tokio::sync::{Notify, watch};
 
 use crate::raft::discovery::{AnnounceResult, Announcer, Target, cause};
 
-/// A snapshot may have to come first.
+/// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
-/// Between two rounds over the known managers; doubles up to the longest.
+/// Initial delay between join rounds. Doubles up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// Nodes that are no managers, asked in one round where the managers are.
+/// Maximum number of non-manager nodes queried for manager addresses per round.
 const MAX_WORKER_QUERIES: usize = 8;
 
-/// The replica's folder within the manager's.
+/// Name of the replica's subdirectory in the manager state directory.
 pub const RAFT_DIR: &str = "raft";
 
-/// A raft id: random, never 0, never used again.
+/// Generates a random, nonzero Raft ID. IDs are never reused.
 pub fn new_raft_id() -> u64 {
     rand::rng().random_range(1..=u64::MAX)
 }
 
-/// Addresses of managers that this one was told of; more may be named while it runs. Clones share them.
+/// Configured manager addresses, which can be extended at runtime. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Remotes {
     addrs: Arc<Mutex<BTreeSet<String>>>,
@@ -43,7 +43,7 @@ impl Remotes {
         Self { addrs, changed: Arc::default() }
     }
 
-    /// These are tried at once.
+    /// Adds addresses and triggers an immediate join attempt.
     pub fn add(&self, addrs: &[String]) {
         let mut all = self.addrs.lock();
         all.extend(addrs.iter().cloned());
@@ -55,18 +55,18 @@ impl Remotes {
     }
 }
 
-/// Has this replica let into the group of managers, and back in whenever it is out.
+/// Background task that joins the Raft group and rejoins if the replica is removed.
 pub struct Joiner {
     pub replica: Replica,
     pub announcer: Announcer,
     pub remotes: Remotes,
     pub local_id: String,
-    /// Why it is not in the group, in words; `None` once it is.
+    /// Reason the replica has not joined yet; `None` once it has.
     pub state: watch::Sender<Option<String>>,
 }
 
 impl Joiner {
-    /// Sees to it that this replica is in the group under its address, for as long as it runs. An error is final.
+    /// Keeps this replica in the group with its current address. An error is fatal.
     pub async fn run(self) -> Result<(), String> {
         let raft_id = match self.replica.raft_id() {
             Some(raft_id) => raft_id,
@@ -80,14 +80,14 @@ impl Joiner {
         loop {
             self.join(raft_id).await;
             self.state.send_replace(None);
-            // The group's list may be a moment behind what `enter` has seen.
+            // The watched member list may lag behind the state observed by `join`.
             let is_removed =
                 |group: &Vec<Member>| !self.is_listed(group, raft_id) && !self.is_member(raft_id);
             if group.wait_for(is_removed).await.is_err() {
                 return Ok(());
             }
-            // A node that is demoted goes within seconds; one that was promoted again meanwhile must come back.
-            tracing::info!("this node is no longer among the managers");
+            // A demoted node stops its manager within seconds. If it is promoted again first, it must rejoin.
+            tracing::info!("this node was removed from the Raft group");
         }
     }
 
@@ -99,7 +99,7 @@ impl Joiner {
                 Err(reason) => {
                     let changed = self.state.borrow().as_ref() != Some(&reason);
                     if changed {
-                        tracing::info!(reason, "this manager could not join the others yet");
+                        tracing::info!(reason, "failed to join the Raft group; retrying");
                     }
                     self.state.send_replace(Some(reason));
                 }
@@ -111,7 +111,7 @@ impl Joiner {
         }
     }
 
-    /// Tells all where this manager is, if it has moved, and asks managers to let it in.
+    /// Runs one join round: announces this manager's address if it changed, then sends join requests.
     async fn try_join(&self, raft_id: u64) -> Result<(), String> {
         let group = self.replica.group().borrow().clone();
         let committed_addr = group.iter().find(|m| m.raft_id == raft_id).map(|m| m.addr.clone());
@@ -121,7 +121,7 @@ impl Joiner {
             None => (self.targets(&group).into_iter().map(|t| t.addr).collect(), Vec::new()),
         };
         let has_managers = !addrs.is_empty();
-        // It may be the only one, or have won already.
+        // This manager may be the only member, or may already have been elected.
         if self.replica.leadership().borrow().is_leader {
             addrs.push(self.announcer.advertise_addr.clone());
         }
@@ -139,7 +139,8 @@ impl Joiner {
         ))
     }
 
-    /// Where managers were found, and why elsewhere none were. Other nodes are asked only if no manager answers.
+    /// Returns the addresses of discovered managers and the errors from other targets. Non-manager nodes are queried
+    /// only if no manager responds.
     async fn announce(&self, group: &[Member]) -> (Vec<String>, Vec<String>) {
         let mut results = self.announcer.announce(self.targets(group), group).await;
         if !results.iter().any(AnnounceResult::is_manager) {
@@ -149,7 +150,7 @@ impl Joiner {
         (managers.collect(), results.iter().filter_map(failure_message).collect())
     }
 
-    /// The managers that it knows as a member, and those that it was told of.
+    /// Returns the other Raft members and the configured remotes.
     fn targets(&self, group: &[Member]) -> Vec<Target> {
         let peers = group.iter().filter(|m| m.node_id != self.local_id);
         let peers = peers.map(|m| Target::node(self.announcer.book.address(m), &m.node_id));
@@ -181,7 +182,7 @@ impl Joiner {
         })
     }
 
-    /// Also false while the group knows it by an old address.
+    /// Returns whether `group` lists this replica with its current address.
     fn is_listed(&self, group: &[Member], raft_id: u64) -> bool {
         group.iter().any(|m| m.raft_id == raft_id && m.addr == self.announcer.advertise_addr)
     }
@@ -194,7 +195,7 @@ impl Joiner {
         match response {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(cause(&status)),
-            Err(_) => Err(format!("no answer within {} s", JOIN_TIMEOUT.as_secs())),
+            Err(_) => Err(format!("no response within {} s", JOIN_TIMEOUT.as_secs())),
         }
     }
 }
@@ -204,7 +205,7 @@ fn failure_message(result: &AnnounceResult) -> Option<String> {
     Some(format!("{}: {reason}", result.target.addr))
 }
 
-/// Why it is not in, and what helps.
+/// Formats the reason for a failed join round, with a suggested fix.
 fn join_error(
     moved_from: Option<&str>,
     addr: &str,
@@ -215,20 +216,24 @@ fn join_error(
         [] => String::new(),
         failures => format!(" (tried {})", failures.join("; ")),
     };
-    let hint = "name a manager that runs with 'swarmctl cluster set-managers ADDRESS'";
+    let hint = "specify a running manager with 'swarmctl cluster set-managers ADDRESS'";
     match (moved_from, has_managers) {
         (Some(old_addr), false) => {
             format!(
-                "this manager moved from {old_addr} to {addr} and finds no other one{attempts}: {hint}"
+                "this manager moved from {old_addr} to {addr} and cannot reach any other \
+                 manager{attempts}: {hint}"
             )
         }
         (Some(old_addr), true) => {
             format!(
-                "this manager moved from {old_addr} to {addr}, which no leader has noted yet{attempts}"
+                "this manager moved from {old_addr} to {addr}; no leader has committed the new \
+                 address yet{attempts}"
             )
         }
-        (None, false) => format!("this manager finds no other one to let it in{attempts}: {hint}"),
-        (None, true) => format!("this manager is not let in yet{attempts}"),
+        (None, false) => {
+            format!("this manager cannot reach any other manager to join{attempts}: {hint}")
+        }
+        (None, true) => format!("this manager has not joined the Raft group yet{attempts}"),
     }
 }
 
@@ -242,11 +247,11 @@ mod tests {
         let message = join_error(Some("a:1"), "a:2", &failures, false);
         assert_eq!(
             message,
-            "this manager moved from a:1 to a:2 and finds no other one (tried b:1: connection \
-             refused; c:1: no route): name a manager that runs with 'swarmctl cluster set-managers \
-             ADDRESS'"
+            "this manager moved from a:1 to a:2 and cannot reach any other manager (tried b:1: \
+             connection refused; c:1: no route): specify a running manager with 'swarmctl \
+             cluster set-managers ADDRESS'"
         );
         let message = join_error(None, "a:2", &[], false);
-        assert!(message.contains("finds no other one to let it in: name a manager"), "{message}");
+        assert!(message.contains("to join: specify a running manager"), "{message}");
     }
 }

@@ -1,5 +1,4 @@
-//! Has the store's log become as long as the cluster's settings say, and no longer. Runs on every manager: each has a log of
-//! its own.
+//! Applies the cluster's Raft log retention settings to the local replica. Runs on every manager, because each has its own log.
 
 use swarm_api::{ClusterSpec, defaults};
 use swarm_raft_store::{LogLimits, Replica};
@@ -21,7 +20,7 @@ pub async fn run(replica: Replica) -> Result<(), String> {
     }
 }
 
-/// Clusters of older managers do not say.
+/// Zero values, as written by older managers, select the defaults.
 fn limits(spec: &ClusterSpec) -> LogLimits {
     let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
     LogLimits {

@@ -1,7 +1,6 @@
-//! The managers as one of them reaches the others: who they are, what all of them have agreed on, who leads.
+//! Facade over the Raft group: membership, read barriers and leadership transfer.
 //!
-//! It decides nothing about roles (see `membership`) and stores nothing. A standalone store has no peers, which lets every
-//! service be tested without Raft.
+//! Role changes are handled in `membership`. The standalone variant has no peers, so that services can be tested without Raft.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,20 +13,20 @@ use swarm_raft_store::{Member, MemberState, Replica, StoreError};
 
 use crate::raft::peers::Peers;
 
-/// A leader that does not say who answers it by then is not waited for.
+/// Timeout for fetching member states from the leader.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// All managers, as this one sees them.
+/// Handle to the group of managers.
 #[derive(Clone)]
 pub enum Managers {
-    /// No replication: always the leader, never a peer.
+    /// No replication. This manager is always the leader and has no peers.
     Standalone,
     /// Replicated through Raft.
     Replicated(Replica),
 }
 
 impl Managers {
-    /// After it, the store's view shows every write acknowledged before it was called.
+    /// Waits until the local store reflects every write acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), StoreError> {
         match self {
             Self::Standalone => Ok(()),
@@ -35,7 +34,7 @@ impl Managers {
         }
     }
 
-    /// Removes the member on this node, if there is one. Leader only.
+    /// Removes the node's Raft member, if any. Leader only.
     pub async fn remove(&self, node_id: &str) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         if !replica.members().iter().any(|m| m.member.node_id == node_id) {
@@ -43,28 +42,28 @@ impl Managers {
         }
         let removal: BoxFuture<'_, _> = Box::pin(replica.remove_member(node_id));
         match removal.await {
-            // Someone else was faster.
+            // Already removed by a concurrent request.
             Err(StoreError::NotFound { .. }) => Ok(()),
             result => result,
         }
     }
 
-    /// Adds a member, or gives it its new address. One that lost its log comes back under a new raft id: its old self goes
-    /// first. Leader only.
+    /// Adds a member or updates its address. If the node rejoins with a new Raft ID after losing its log, the old member
+    /// is removed first. Leader only.
     pub async fn add(&self, member: Member) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         let addition: BoxFuture<'_, _> = Box::pin(replica.add_member(member));
         addition.await
     }
 
-    /// Hands leadership to another manager; does nothing when standalone. Leader only.
+    /// Transfers leadership to another manager. No-op in standalone mode. Leader only.
     pub async fn transfer_leadership(&self) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         let transfer: BoxFuture<'_, _> = Box::pin(replica.transfer_leadership());
         transfer.await
     }
 
-    /// An error while this manager's disk has no room for anything new.
+    /// Fails if this manager has insufficient disk space for new objects.
     pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
         match self {
             Self::Standalone => Ok(()),
@@ -72,7 +71,7 @@ impl Managers {
         }
     }
 
-    /// Members as the leader sees them; empty when standalone.
+    /// Returns the member states as tracked by the leader. Empty in standalone mode.
     pub fn members(&self) -> Vec<MemberState> {
         match self {
             Self::Standalone => Vec::new(),
@@ -80,18 +79,18 @@ impl Managers {
         }
     }
 
-    /// Manager status by node id, for answers to clients.
+    /// Returns the manager statuses by node ID, for API responses.
     pub fn statuses(&self) -> BTreeMap<String, ManagerStatus> {
         statuses(self.members())
     }
 }
 
-/// Manager status by node id.
+/// Converts member states to manager statuses by node ID.
 pub(crate) fn statuses(members: Vec<MemberState>) -> BTreeMap<String, ManagerStatus> {
     members.into_iter().map(|m| (m.member.node_id.clone(), manager_status(m))).collect()
 }
 
-/// The members as the leader sees them; `None` if it does not say.
+/// Fetches the member states from the leader. Returns `None` on error or timeout.
 pub(crate) async fn fetch_members(peers: &Peers, leader: &Member) -> Option<Vec<MemberState>> {
     let channel = peers.channel(leader).ok()?;
     let mut control = ControlClient::new(channel);
@@ -112,7 +111,7 @@ pub(crate) async fn fetch_members(peers: &Peers, leader: &Member) -> Option<Vec<
 
 fn manager_status(state: MemberState) -> ManagerStatus {
     let reachability = if !state.voter {
-        // It is let in, but nothing may count on it yet.
+        // A learner does not contribute to the quorum yet.
         Reachability::Unknown
     } else if state.reachable || state.is_leader {
         Reachability::Reachable

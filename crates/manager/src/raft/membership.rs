@@ -1,9 +1,9 @@
-//! Who is a manager: the role manager makes each node's role follow what its spec asks for, and the membership service lets
-//! a promoted node's replica in.
+//! Node role reconciliation. The role manager converges each node's role to its desired role, and the membership service
+//! adds a promoted node's replica to the Raft group.
 //!
-//! A promotion sets the role at once: the node then renews its certificate, starts a manager and calls `Join`. A demotion
-//! removes the replica first and sets the role once that is safe. The API asks already whether it is safe, so
-//! that the user is told; it is asked again here, because managers may have failed since.
+//! Promotion sets the role immediately; the node then renews its certificate, starts a manager and calls `Join`.
+//! Demotion first removes the replica, once that is safe, and then sets the role. The control API checks the quorum to
+//! report errors early. The check is repeated here because managers may have failed in the meantime.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ mod tests;
 
 pub use service::MembershipService;
 
-/// How soon a demotion that was not safe yet is tried again.
+/// Delay before retrying a blocked demotion.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Gives nodes the roles that their specs ask for. Runs on the leader.
+/// Leader task that converges node roles to their desired roles.
 pub struct RoleManager {
     store: Store,
     managers: Managers,
@@ -34,12 +34,12 @@ pub struct RoleManager {
 }
 
 impl RoleManager {
-    /// `own_id` is this manager, which leads.
+    /// Creates a role manager. `local_id` is the node ID of this manager, the leader.
     pub fn new(store: Store, managers: Managers, clock: Clock, local_id: String) -> Self {
         Self { store, managers, clock, local_id }
     }
 
-    /// Runs until cancelled. An error means that this manager can no longer lead.
+    /// Runs until canceled. An error means that this manager cannot continue as leader.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let mut commits = self.store.subscribe();
         loop {
@@ -52,7 +52,7 @@ impl RoleManager {
         }
     }
 
-    /// One look at all nodes. False: something is to be tried again.
+    /// Reconciles all nodes once. Returns `false` if a retry is needed.
     async fn reconcile(&self) -> Result<bool, ApiError> {
         let mut converged = true;
         for (node_id, desired_role) in pending_role_changes(&self.store.view()) {
@@ -62,13 +62,13 @@ impl RoleManager {
             };
             match outcome {
                 Ok(()) => {}
-                // The next leader goes on from here.
+                // The next leader resumes the role change.
                 Err(ApiError::Store(error)) if error.is_leadership_lost() => {
                     return Err(error.into());
                 }
                 Err(error) => {
                     let node = node_id;
-                    tracing::info!(node, %error, "could not change a node's role yet");
+                    tracing::info!(node, %error, "failed to change node role; retrying");
                     converged = false;
                 }
             }
@@ -78,10 +78,10 @@ impl RoleManager {
 
     async fn demote(&self, node_id: &str) -> Result<(), ApiError> {
         check_removal(&self.managers.members(), node_id, &[])?;
-        // The leader does not expel itself: it hands over, and its successor does.
+        // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
         if node_id == self.local_id {
             self.managers.transfer_leadership().await?;
-            return Err(ApiError::Unavailable("leadership was handed over first".into()));
+            return Err(ApiError::Unavailable("leadership was transferred before demotion".into()));
         }
         self.managers.remove(node_id).await?;
         self.set_role(node_id, NodeRole::Worker).await
@@ -91,7 +91,7 @@ impl RoleManager {
         self.store
             .transact(self.clock.now_nanos(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else { return Ok(()) };
-                // The wish may have changed since it was looked at.
+                // The desired role may have changed since it was read.
                 if node.role() == role
                     || node.spec.as_ref().is_none_or(|s| s.desired_role() != role)
                 {
@@ -104,7 +104,7 @@ impl RoleManager {
     }
 }
 
-/// Gives the node its new role, with all that follows from it.
+/// Sets the node's role and updates the dependent fields.
 pub(crate) fn apply_role(node: &mut Node, role: NodeRole) {
     node.was_manager =
         role == NodeRole::Worker && (node.was_manager || node.role() == NodeRole::Manager);
@@ -114,7 +114,7 @@ pub(crate) fn apply_role(node: &mut Node, role: NodeRole) {
     }
 }
 
-/// Writes down, with their nodes, where the managers are: agents learn it from there.
+/// Stores each manager's Raft ID and address in its node object, from which agents read them.
 pub async fn record_addresses(
     store: &Store,
     clock: &Clock,
@@ -143,7 +143,7 @@ pub async fn record_addresses(
         .await
 }
 
-/// Nodes whose role is not what their spec asks for, and the wish.
+/// Returns the ID and desired role of each node with a pending role change.
 fn pending_role_changes(view: &View) -> Vec<(String, NodeRole)> {
     let pending = |node: &Node| {
         let desired = node.spec.as_ref()?.desired_role();
@@ -152,14 +152,14 @@ fn pending_role_changes(view: &View) -> Vec<(String, NodeRole)> {
     view.all::<Node>().filter_map(pending).collect()
 }
 
-/// Nodes that are to be workers, some of which may still be managers: their going counts against those that come after.
+/// Returns the nodes with a desired role of worker. Some may still be managers, and quorum checks must treat them as removed.
 pub fn desired_workers(view: &View) -> Vec<String> {
     let is_desired_worker =
         |n: &&Node| n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Worker);
     view.all::<Node>().filter(is_desired_worker).map(|n| n.id.clone()).collect()
 }
 
-/// Waits for a commit that touches a node.
+/// Waits for a commit that changes a node.
 async fn wait_for_node_change(commits: &mut swarm_raft_store::Subscription) {
     loop {
         let Ok(commit) = commits.next().await else {

@@ -1,5 +1,5 @@
-//! Why this manager cannot serve, in words: what keeps it out of the group, or else which managers do not answer and what the
-//! user can do about it. Requests that find no leader are refused with it, and `info` shows it.
+//! Diagnostics for a manager that cannot serve requests: the join failure, or the unreachable managers and a suggested
+//! fix. The message is returned for requests that find no leader and is shown by `info`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use swarm_api::Node;
 use swarm_raft_store::{Replica, quorum};
 use tokio::sync::watch;
 
-/// How the last call to each peer ended, by node id. Clones share it.
+/// Most recent RPC failure of each peer, by node ID. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct PeerFailures(Arc<Mutex<BTreeMap<String, PeerFailure>>>);
 
-/// A peer that did not answer.
+/// A failed RPC to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PeerFailure {
     addr: String,
@@ -21,7 +21,7 @@ struct PeerFailure {
 }
 
 impl PeerFailures {
-    /// A call to the peer at `addr` begins.
+    /// Starts tracking an RPC to the peer at `addr`.
     pub fn start_call(&self, node_id: &str, addr: String) -> PendingCall {
         PendingCall { failures: self.clone(), node_id: node_id.to_owned(), addr, completed: false }
     }
@@ -36,10 +36,10 @@ impl PeerFailures {
         failures.insert(node_id.to_owned(), failure);
     }
 
-    /// The peer did not answer in time. A reason that an earlier call gave for the same address says more, and stays.
+    /// Records a timeout, unless an earlier and more specific error exists for the same address.
     fn record_timeout(&self, node_id: &str, addr: &str) {
         if self.get(node_id).is_none_or(|failure| failure.addr != addr) {
-            self.record_failure(node_id, addr, "no answer in time");
+            self.record_failure(node_id, addr, "request timed out");
         }
     }
 
@@ -48,7 +48,7 @@ impl PeerFailures {
     }
 }
 
-/// A call to a peer under way. Dropped before its end, the peer was too slow.
+/// An in-flight RPC to a peer. Dropping it before completion records a timeout.
 pub struct PendingCall {
     failures: PeerFailures,
     node_id: String,
@@ -57,13 +57,13 @@ pub struct PendingCall {
 }
 
 impl PendingCall {
-    /// The peer answered.
+    /// Records a response from the peer.
     pub fn succeeded(mut self) {
         self.completed = true;
         self.failures.record_success(&self.node_id);
     }
 
-    /// It did not, for this reason. Returns the address it was called at.
+    /// Records a failure. Returns the peer's address.
     pub fn failed(mut self, reason: &str) -> String {
         self.completed = true;
         self.failures.record_failure(&self.node_id, &self.addr, reason);
@@ -79,18 +79,18 @@ impl Drop for PendingCall {
     }
 }
 
-/// Finds out why this manager has no leader.
+/// Determines why this manager has no leader.
 #[derive(Clone)]
 pub struct NotReadyReason {
     pub replica: Replica,
     pub failures: PeerFailures,
-    /// What keeps it out of the group; `None` once it is in.
+    /// Reason this manager has not joined the Raft group yet; `None` once it has.
     pub join_status: watch::Receiver<Option<String>>,
     pub fatal: watch::Receiver<Option<String>>,
 }
 
 impl NotReadyReason {
-    /// The reason in one line.
+    /// Returns the reason as a single line.
     pub fn message(&self) -> String {
         let fatal = self.fatal.borrow().clone();
         let reason = fatal.or_else(|| self.join_status.borrow().clone());
@@ -115,11 +115,11 @@ impl NotReadyReason {
 
 fn describe(managers: usize, unreachable: &[String]) -> String {
     if unreachable.is_empty() {
-        return "an election is under way".into();
+        return "an election is in progress".into();
     }
     format!(
-        "{} of {managers} managers answer and {} are needed; no answer from {}; if one has another \
-         address now, name it with 'swarmctl cluster set-managers ADDRESS'",
+        "{} of {managers} managers are reachable and {} are required; no response from {}; if a \
+         manager's address has changed, specify it with 'swarmctl cluster set-managers ADDRESS'",
         managers.saturating_sub(unreachable.len()),
         quorum(managers),
         unreachable.join(", ")
@@ -137,11 +137,11 @@ mod tests {
         let message = describe(3, &unreachable);
         assert_eq!(
             message,
-            "1 of 3 managers answer and 2 are needed; no answer from m2 at a:1: connection \
-             refused, m3 at b:1: timed out; if one has another address now, name it with 'swarmctl \
-             cluster set-managers ADDRESS'"
+            "1 of 3 managers are reachable and 2 are required; no response from m2 at a:1: \
+             connection refused, m3 at b:1: timed out; if a manager's address has changed, \
+             specify it with 'swarmctl cluster set-managers ADDRESS'"
         );
-        assert_eq!(describe(1, &[]), "an election is under way");
+        assert_eq!(describe(1, &[]), "an election is in progress");
     }
 
     #[test]
@@ -150,7 +150,7 @@ mod tests {
         let call = || failures.start_call("m2", "a:1".into());
         let reason = || failures.get("m2").map(|failure| failure.reason);
         drop(call());
-        assert_eq!(reason().as_deref(), Some("no answer in time"));
+        assert_eq!(reason().as_deref(), Some("request timed out"));
         assert_eq!(call().failed("refused"), "a:1");
         drop(call());
         assert_eq!(reason().as_deref(), Some("refused"));

@@ -1,6 +1,6 @@
-//! Connections to the other managers, one per peer and purpose, kept open and made anew by themselves.
+//! Pool of persistent, automatically reconnecting channels to other managers, one per peer and lane.
 //!
-//! It carries requests for `leader::proxy` and `raft::service`; it knows nothing of what they say.
+//! Used by `leader::proxy` and `raft::service`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ use tonic::transport::Channel;
 
 use crate::raft::address_book::AddressBook;
 
-/// Most cached channels. Above it, those of users are dropped; each closes when its last request ends.
+/// Maximum number of cached channels. At the limit, user channels are evicted; each closes after its last request completes.
 const MAX_CHANNELS: usize = 256;
 
-/// Selects one of the connections to a peer. Streams on one connection share its flow control window, so a caller who does not
-/// read its responses would stall everyone else on it.
+/// Selects one of the connections to a peer. Streams on a connection share its flow control window, so a caller that
+/// does not read its responses would stall all other streams.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// This manager's own requests.
     Local,
-    /// Forwarded sessions and heartbeats of nodes.
+    /// Forwarded node sessions and heartbeats.
     Sessions,
-    /// Other forwarded requests of nodes.
+    /// Other forwarded node requests.
     Nodes,
-    /// Forwarded requests of peers without a certificate. Their responses are small.
+    /// Forwarded requests from peers without a certificate. Their responses are small.
     Anonymous,
-    /// Forwarded requests of one user.
+    /// Forwarded requests from a single user.
     User(Caller),
 }
 
 impl Lane {
-    /// Returns the lane for a request of `caller` to `path`.
+    /// Returns the lane for a request from `caller` to `path`.
     pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
         match caller {
             _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
@@ -51,10 +51,10 @@ fn is_node(caller: &Caller) -> bool {
     caller.tier.pool() == Pool::Cluster
 }
 
-/// Addresses and channels by node id and lane.
+/// Addresses and channels by node ID and lane.
 type Channels = HashMap<(String, Lane), (String, Channel)>;
 
-/// Channels by node id. Cheap to clone; clones share the channels.
+/// Channel pool. Clones are cheap and share the channels.
 #[derive(Clone)]
 pub struct Peers {
     credentials: Credentials,
@@ -63,22 +63,22 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// No channel yet; `book` knows where the peers are now.
+    /// Creates an empty pool that resolves peer addresses through `book`.
     pub fn new(credentials: Credentials, book: AddressBook) -> Self {
         Self { credentials, book, channels: Arc::default() }
     }
 
-    /// Where `member` is now.
+    /// Returns the current address of `member`.
     pub fn address(&self, member: &Member) -> String {
         self.book.address(member)
     }
 
-    /// The channel to `member`; the far end must prove that it is this node. A member that moved gets a new channel.
+    /// Returns a channel to `member` that verifies its node ID. A new channel is created if the address has changed.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
         self.lane(member, Lane::Local)
     }
 
-    /// Like [`Self::channel`], on the connection of `lane`.
+    /// Like [`Self::channel`], but uses the connection for `lane`.
     pub fn lane(&self, member: &Member, lane: Lane) -> Result<Channel, CaError> {
         let (addr, key) = (self.address(member), (member.node_id.clone(), lane));
         let mut channels = self.channels.lock();

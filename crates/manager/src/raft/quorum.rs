@@ -1,12 +1,12 @@
-//! Which managers may leave: never so many that those that stay have no quorum. The arithmetic is `swarm_raft_store`'s; the
-//! refusals are said here.
+//! Quorum checks for removing managers. `swarm_raft_store` does the calculation; this module builds the errors.
 
 use swarm_raft_store::{MemberState, Removal};
 
 use crate::error::ApiError;
 
-/// Whether `node_id` may leave the managers: refuses the last one, and what would leave fewer that answer than a majority.
-/// Those that are `leaving` already count as gone. Says the arithmetic.
+/// Checks that `node_id` can be removed from the Raft group. Fails if it is the last manager or if the remaining
+/// reachable managers would not form a quorum. Nodes in `leaving` are treated as already removed. The error includes the
+/// quorum calculation.
 pub fn check_removal(
     members: &[MemberState],
     node_id: &str,
@@ -31,7 +31,7 @@ pub fn check_removal(
     Ok(())
 }
 
-/// What the managers come to without `node_id` and those that are leaving already, and words for the latter.
+/// Returns the effect of removing `node_id` and the `leaving` nodes, and a message suffix that lists the latter.
 fn quorum_impact(members: &[MemberState], node_id: &str, leaving: &[String]) -> (Removal, String) {
     let is_removed =
         |m: &MemberState| m.member.node_id == node_id || leaving.contains(&m.member.node_id);
@@ -46,7 +46,7 @@ fn quorum_impact(members: &[MemberState], node_id: &str, leaving: &[String]) -> 
     (Removal::new(members, is_removed), also)
 }
 
-/// What a manager's going would come to, in words; for refusals that have another reason.
+/// Formats the quorum calculation for removing `node_id`, for use in other errors.
 pub fn describe_removal(members: &[MemberState], node_id: &str) -> String {
     Removal::new(members, |m| m.member.node_id == node_id).to_string()
 }
@@ -72,7 +72,7 @@ mod tests {
     fn allows_removal_that_keeps_quorum() {
         let three = [member("a", true), member("b", true), member("c", true)];
         assert!(check_removal(&three, "c", &[]).is_ok());
-        // The dead one may always be the one that goes.
+        // Removing the unreachable manager is always safe.
         let one_dead = [member("a", true), member("b", true), member("c", false)];
         assert!(check_removal(&one_dead, "c", &[]).is_ok());
         assert!(check_removal(&one_dead, "a worker", &[]).is_ok());

@@ -1,8 +1,7 @@
-//! Reads that this manager answers from its own copy of the state though another one leads. Clients allow it that ask often;
-//! see [`swarm_api::replica_read`].
+//! Reads served from a follower's local replica. Clients that poll frequently opt in; see [`swarm_api::replica_read`].
 //!
-//! What was changed through this manager is in every later answer: the leader says with each answer which version of the store
-//! it has, and a read waits until this copy is as new.
+//! Writes through this manager are visible to later reads: every leader response includes the store version, and a read
+//! waits until the local replica reaches it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,29 +19,29 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::raft::managers;
 use crate::raft::peers::Peers;
 
-/// A copy that is not as new by then is far behind: the leader answers.
+/// Maximum wait for the replica to catch up before the read is forwarded to the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it counts what the leader said of the managers.
+/// Lifetime of cached manager statuses.
 const STATUS_TTL: Duration = Duration::from_secs(1);
 
-/// In the extensions of a request that is answered from this copy. Nothing needs to ask the leader for it.
+/// Request extension that marks a read served from the local replica, without contacting the leader.
 #[derive(Clone)]
 pub(crate) struct ReplicaRead {
-    /// The managers as the leader saw them a moment ago, by node id. Empty unless nodes are read.
+    /// Recent manager statuses from the leader, by node ID. Empty unless the request reads nodes.
     pub statuses: Arc<BTreeMap<String, ManagerStatus>>,
 }
 
-/// Admits reads that this manager's copy can answer. Clones share what it knows.
+/// Admission of reads to the local replica. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct ReplicaReads {
     store: Store,
     peers: Peers,
-    /// The newest version of which a client of this manager may know.
+    /// Highest store version that a client of this manager may have observed.
     min_version: Arc<AtomicU64>,
     managers: Arc<Mutex<Option<CachedStatuses>>>,
 }
 
-/// The managers' statuses as a leader gave them.
+/// Manager statuses fetched from a leader.
 struct CachedStatuses {
     leader: Member,
     fetched_at: Instant,
@@ -50,30 +49,30 @@ struct CachedStatuses {
 }
 
 impl ReplicaReads {
-    /// Of the copy `store`; the leader is asked through `peers`.
+    /// Creates an instance for the local `store`. `peers` is used to query the leader.
     pub fn new(store: Store, peers: Peers) -> Self {
         Self { store, peers, min_version: Arc::default(), managers: Arc::default() }
     }
 
-    /// Says in the leader's answer which version of the store it has.
+    /// Adds the store version to a leader's response.
     pub fn set_version<B>(&self, response: &mut Response<B>) {
         let version = HeaderValue::from(self.store.view().version());
         response.headers_mut().insert(VERSION, version);
     }
 
-    /// Takes note of a leader's answer: later reads here show what it shows.
+    /// Records the version in a leader's response, so that later local reads are at least as recent.
     pub fn observe_version<B>(&self, response: &Response<B>) {
         let version =
             response.headers().get(VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
         self.min_version.fetch_max(version.unwrap_or(0), Ordering::AcqRel);
     }
 
-    /// How to answer a read here; `None` if the leader is to answer it.
+    /// Prepares a local read. Returns `None` if the request must be forwarded to the leader.
     pub async fn admit(&self, read: Read, leader: &Member) -> Option<ReplicaRead> {
         timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.ok()?;
         let statuses = match read {
             Read::Nodes => {
-                // In a task of its own: a throttled caller must not hold the lock that other callers wait for.
+                // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
                 let (reads, leader) = (self.clone(), leader.clone());
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
                 AbortOnDropHandle::new(statuses).await.ok()??
@@ -96,7 +95,7 @@ impl ReplicaReads {
         }
     }
 
-    /// The managers as `leader` sees them, asked for at most once in a while.
+    /// Returns the manager statuses from `leader`, cached for `STATUS_TTL`.
     async fn statuses(&self, leader: &Member) -> Option<Arc<BTreeMap<String, ManagerStatus>>> {
         let mut managers = self.managers.lock().await;
         if let Some(cached) = &*managers
@@ -114,17 +113,17 @@ impl ReplicaReads {
     }
 }
 
-/// The objects that a call reads.
+/// Kind of objects read by an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Read {
-    /// Nodes: which managers answer is known to the leader alone.
+    /// Nodes. Only the leader tracks manager reachability.
     Nodes,
-    /// Objects that the store has in full.
+    /// Objects that are fully contained in the store.
     Objects,
 }
 
 impl Read {
-    /// What `request` shows, if it only shows something and its client takes that from any manager.
+    /// Classifies `request` if it is read-only and the client allows replica reads.
     pub fn from_request<B>(request: &Request<B>) -> Option<Self> {
         request.headers().contains_key(HEADER).then(|| Self::from_path(request.uri().path()))?
     }

@@ -1,7 +1,7 @@
-//! Raft between managers: the transport that carries the replica's calls to its peers, and the service that answers
-//! theirs. Bodies are opaque. Only a manager's certificate may call.
+//! Raft over gRPC: the transport for outgoing RPCs and the service for incoming RPCs. Message bodies are opaque, and
+//! callers need a manager certificate.
 //!
-//! Who is a member is decided in `membership`.
+//! Membership changes are handled in `membership`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -20,11 +20,11 @@ use crate::raft::discovery::cause;
 use crate::raft::not_ready::{PeerFailures, PendingCall};
 use crate::raft::peers::Peers;
 
-/// Largest message between managers: a chunk with its frame, or a batch of log entries.
+/// Maximum size of a Raft message, in bytes: a framed snapshot chunk or a batch of log entries.
 pub const MAX_MESSAGE_SIZE: usize =
     if CHUNK_BYTES > (16 << 20) { 2 * CHUNK_BYTES } else { 32 << 20 };
 
-/// Carries the replica's calls over mutually authenticated gRPC.
+/// Raft transport over mutually authenticated gRPC.
 pub struct PeerTransport {
     peers: Peers,
     failures: PeerFailures,
@@ -34,12 +34,13 @@ type TransportFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
 impl PeerTransport {
-    /// Its connections are its own: snapshots and heartbeats do not queue behind clients' requests.
+    /// Creates a transport. `peers` must be a dedicated pool, so that snapshots and heartbeats do not queue behind
+    /// client requests.
     pub fn new(peers: Peers, failures: PeerFailures) -> Self {
         Self { peers, failures }
     }
 
-    /// What the call came to, also for those who ask why there is no leader.
+    /// Converts an RPC result and records it for the no-leader diagnostics.
     fn finish_call(
         call: PendingCall,
         response: Result<Response<RaftEnvelope>, Status>,
@@ -99,8 +100,7 @@ impl Transport for PeerTransport {
     }
 }
 
-/// A snapshot as it goes over the wire. A chunk that cannot be read ends the stream: the receiver misses the end and refuses
-/// the snapshot.
+/// Wire format of a snapshot. A chunk read error truncates the stream, and the receiver rejects the incomplete snapshot.
 struct EnvelopeStream(ChunkStream);
 
 impl Stream for EnvelopeStream {
@@ -112,13 +112,13 @@ impl Stream for EnvelopeStream {
     }
 }
 
-/// Answers the other managers' calls.
+/// The `Raft` gRPC service.
 pub struct RaftService {
     replica: Replica,
 }
 
 impl RaftService {
-    /// Passes the calls to `replica`.
+    /// Creates a service that passes RPCs to `replica`.
     pub fn new(replica: Replica) -> Self {
         Self { replica }
     }
@@ -128,7 +128,7 @@ impl RaftService {
         request: Request<RaftEnvelope>,
         rpc: RaftRpc,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        // A node may speak for its own replica only.
+        // A node can send messages only for its own replica.
         let from = calling_node(&request)?;
         let body = self.replica.handle_from(&from, rpc, &request.into_inner().body).await;
         let body = body.map_err(|error| Status::internal(error.to_string()))?;
@@ -160,11 +160,11 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<Streaming<RaftEnvelope>>,
     ) -> Result<Response<RaftEnvelope>, Status> {
-        // A node may speak for its own replica only.
+        // A node can send messages only for its own replica.
         let from = calling_node(&request)?;
         let chunks = request.into_inner().map(|chunk| {
             chunk.map(|envelope| envelope.body).map_err(|status| TransportError::Failed {
-                addr: "the sender of the snapshot".into(),
+                addr: "snapshot sender".into(),
                 reason: status.message().to_owned(),
             })
         });

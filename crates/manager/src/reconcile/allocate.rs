@@ -1,9 +1,9 @@
-//! What the cluster hands out: subnets and VXLAN ids of networks, virtual addresses and published ports of services,
-//! addresses of tasks and nodes.
+//! Resource allocator: network subnets and VXLAN IDs, service virtual IPs and published ports, and task and node addresses.
 //!
-//! Only the objects say what is in use: an address that no object refers to is free, so none can leak. If something cannot be
-//! handed out, the caller gets the reason in words and puts it on the tasks that wait for it. `control` has
-//! refused overlaps of what users ask for. Networks whose subnets are chosen here get another one when they are full.
+//! Allocation state is derived from the objects. An unreferenced address is free, so addresses cannot leak. Allocation
+//! failures are returned as messages, which the caller sets on the pending tasks. `control` has already rejected
+//! conflicting user requests. Networks with automatically allocated subnets get an additional subnet when they are
+//! exhausted.
 
 mod address_pool;
 mod free_subnet;

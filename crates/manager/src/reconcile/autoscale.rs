@@ -1,7 +1,8 @@
-//! Autoscaling: services that ask for it have as many tasks as their load needs.
+//! CPU-based autoscaling of replicated services.
 //!
-//! [`Scaler::decide`] is a pure function of the loads and the time; the actor around it writes what it decides, as a user
-//! would with `service scale`, with the reason. Runs on the leader; a new leader waits for loads of its own.
+//! [`Scaler::decide`] is a pure function of the loads and the current time. The surrounding actor applies each decision
+//! like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected its own
+//! samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,24 +16,24 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::usage::UsageRecords;
 
-/// How often loads are looked at.
+/// Interval between load evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
-/// Loads so near to what is wanted, in percent of it, change nothing.
+/// Deviation from the target, as a percentage of the target, that does not trigger scaling.
 const TOLERANCE_PERCENT: u128 = 10;
-/// Steps that a service remembers.
+/// Maximum number of scale events retained per service.
 const MAX_SCALE_EVENTS: usize = 10;
-/// What a task's load is measured against that neither reserves nor limits CPUs.
+/// Baseline for a task without a CPU reservation or limit, in nano-CPUs.
 const ONE_CPU: i64 = 1_000_000_000;
 
-/// What is remembered between two looks: how many tasks each service's load needed, and when that was.
+/// Autoscaler state: timestamped replica recommendations by service ID.
 #[derive(Default)]
 pub(crate) struct Scaler {
     history: BTreeMap<String, Vec<(i64, u64)>>,
 }
 
 impl Scaler {
-    /// The step that the service needs now, if any. `now` is nanoseconds since the epoch, `loads` billionths of a CPU by
-    /// task.
+    /// Returns the scale event that the service requires, if any. `now` is in nanoseconds since the epoch, and `loads`
+    /// is in nano-CPUs by task ID.
     pub(crate) fn decide(
         &mut self,
         view: &View,
@@ -50,13 +51,16 @@ impl Scaler {
         };
         let clamped = mode.replicas.clamp(config.min, config.max);
         if clamped != mode.replicas {
-            return scale_to(clamped, format!("want {} to {} tasks", config.min, config.max));
+            return scale_to(
+                clamped,
+                format!("replica count must be between {} and {}", config.min, config.max),
+            );
         }
         let (desired, usage) = recommend(view, service, config, loads)?;
         let cooldown = or_default(config.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
         let window_start = now.saturating_sub(nanos(cooldown));
         let history = self.history.entry(service.id.clone()).or_default();
-        // One look from before that time stays: it says that the time is covered.
+        // Keep one sample from before the window, as proof that the history covers all of it.
         let covered = history.iter().rposition(|(time, _)| *time <= window_start);
         history.drain(..covered.unwrap_or(0));
         history.push((now, desired));
@@ -66,19 +70,20 @@ impl Scaler {
             .and_then(|s| s.timestamp.as_ref())
             .map_or(i64::MIN, to_nanos);
         let peak = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
-        let reason = format!("cpu at {usage}%, want {}%", config.cpu_percent);
+        let reason = format!("cpu at {usage}%, target {}%", config.cpu_percent);
         if last_scaled > window_start {
             return None;
         }
         if desired > mode.replicas {
             return scale_to(desired.min(config.max), reason);
         }
-        // Fewer tasks only when the load has been low for as long as a cooldown.
+        // Scale down only if the load has been low for an entire cooldown period.
         covered.and_then(|_| scale_to(peak.clamp(config.min, mode.replicas), reason))
     }
 }
 
-/// How many tasks the load needs, and what the present ones use in percent; `None` if that is not known of all of them.
+/// Returns the recommended replica count and the current CPU utilization in percent, or `None` if any running task has
+/// no sample.
 fn recommend(
     view: &View,
     service: &Service,
@@ -96,11 +101,11 @@ fn recommend(
         return Some((u64::try_from(count).ok()?, percent));
     }
     let desired = (usage * 100).div_ceil(cpu_baseline(service) * target);
-    // Twice as many at most: what is measured of so many more would only be a guess.
+    // At most double the count, because extrapolating further is unreliable.
     Some((u64::try_from(desired.min(count * 2)).ok()?, percent))
 }
 
-/// Billionths of a CPU that are 100 % for one task.
+/// Returns the nano-CPUs that correspond to 100% utilization of one task.
 fn cpu_baseline(service: &Service) -> u128 {
     let resources = service.task_spec().and_then(|t| t.resources.clone()).unwrap_or_default();
     let amounts = [resources.reservations, resources.limits].into_iter().flatten();
@@ -108,7 +113,7 @@ fn cpu_baseline(service: &Service) -> u128 {
     u128::from(cpus.unsigned_abs())
 }
 
-/// Looks and scales until cancelled, or until the store refuses for good.
+/// Runs the autoscaler until canceled or until a store error indicates loss of leadership.
 pub(crate) async fn run(
     store: Store,
     clock: Clock,
@@ -135,7 +140,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Writes the step, unless the service was changed meanwhile: then the next look decides anew.
+/// Applies `step` unless the replica count has changed, in which case the next evaluation decides again.
 async fn scale(
     store: &Store,
     snapshot: &Service,
@@ -160,12 +165,12 @@ async fn scale(
     match result.await {
         Ok(()) => {
             let name = snapshot.spec_name();
-            tracing::info!(service = name, step.from, step.to, step.reason, "scaled a service");
+            tracing::info!(service = name, step.from, step.to, step.reason, "scaled service");
             Ok(())
         }
         Err(error) if error.is_leadership_lost() => Err(error),
         Err(error) => {
-            tracing::warn!(%error, "could not scale a service yet");
+            tracing::warn!(%error, "failed to scale service");
             Ok(())
         }
     }
@@ -181,7 +186,8 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    /// Replicas after each look, ten seconds apart, if each task uses so many percent of a CPU. 60 % are wanted.
+    /// Returns the replica count after each evaluation, ten seconds apart, for the given per-task CPU percentages. The
+    /// target is 60%.
     fn simulate(replicas: u64, percents: &[u64]) -> Vec<u64> {
         let store = Store::standalone();
         let autoscale = Autoscale {
@@ -208,7 +214,7 @@ mod tests {
         counts
     }
 
-    /// Makes the service's tasks as many as it asks for.
+    /// Creates or removes tasks to match the replica count, and returns it.
     fn sync_tasks(store: &Store, now: i64) -> u64 {
         let result = store.transact(now, |tx| {
             let spec = tx.view().get::<Service>("s").and_then(|s| s.spec.clone());
@@ -234,7 +240,7 @@ mod tests {
     #[test]
     fn scales_up_with_cooldown_between_steps() {
         assert_eq!(simulate(2, &[90, 90, 90, 90]), [3, 3, 5, 5]);
-        assert_eq!(simulate(2, &[64, 55, 64]), [2, 2, 2], "near enough");
+        assert_eq!(simulate(2, &[64, 55, 64]), [2, 2, 2], "load is within the tolerance");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Connects running tasks to further networks when users ask for it. The allocator gives the addresses; the passes take them
-//! back when the task has ended or left.
+//! Connects running tasks to additional networks on request. Addresses come from the allocator and are released by the
+//! reconciler when the task terminates or disconnects.
 
 mod attachments;
 
@@ -10,16 +10,16 @@ use super::allocate::{Pools, allocate_address};
 use super::pass::Pass;
 use super::pass::cache::PassCache;
 
-/// The result of connecting a task.
+/// Result of connecting a task to a network.
 pub(crate) struct ConnectResult {
     pub(crate) task: Task,
-    /// Its node, if that comes into the network too.
+    /// The task's node, if it had to be attached too.
     pub(crate) node: Option<Node>,
-    /// The network, if it had to grow.
+    /// The network, if it was expanded.
     pub(crate) network: Option<Network>,
 }
 
-/// Knows which addresses are taken. Reads the whole state once, and then only what has changed.
+/// Allocates addresses outside the reconciler. Scans the full state once and then updates incrementally.
 pub(crate) struct Connector(PassCache);
 
 impl Connector {
@@ -27,7 +27,7 @@ impl Connector {
         Self(PassCache::new(view))
     }
 
-    /// The task with one more network. If no address can be had, why.
+    /// Attaches `task` to an additional network. Fails if no address is available.
     pub(crate) fn connect(
         &mut self,
         view: &View,

@@ -1,5 +1,5 @@
-//! When a scheduled job is due: cron's five fields, read in a time zone. The time zones are built into the program, so that all
-//! managers agree. `control` refuses schedules that cannot be read here.
+//! Five-field cron schedules with time zone support. The time zone database is bundled, so that all managers compute the
+//! same times. `control` rejects schedules that fail to parse.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -7,27 +7,27 @@ use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use swarm_api::Schedule;
 
-/// Missed times are counted up to here; more are "more".
+/// Maximum number of missed occurrences that are counted.
 const MAX_OCCURRENCES: u64 = 1000;
 
-/// Why a schedule cannot be followed.
+/// Error for an invalid schedule.
 #[derive(Debug, thiserror::Error, PartialEq)]
 pub(crate) enum ScheduleError {
-    /// The text is no cron schedule.
+    /// The cron expression is malformed.
     #[error(
-        "invalid schedule \"{0}\": {1}; want minute, hour, day of the month, month and day of the \
-         week, as in \"*/5 * * * *\""
+        "invalid schedule \"{0}\": {1}; expected minute, hour, day of month, month and day of \
+         week, such as \"*/5 * * * *\""
     )]
     Cron(String, String),
-    /// No day matches, as for the 30th of February.
-    #[error("schedule \"{0}\" never comes")]
+    /// The expression matches no date, such as February 30.
+    #[error("schedule \"{0}\" never matches any date")]
     Never(String),
-    /// The IANA database has no such time zone.
-    #[error("unknown time zone \"{0}\": want a name such as Europe/Berlin or UTC")]
+    /// The time zone is not in the IANA database.
+    #[error("unknown time zone \"{0}\": expected a name such as Europe/Berlin or UTC")]
     Zone(String),
 }
 
-/// A schedule that can be followed.
+/// A validated cron schedule.
 pub(crate) struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
@@ -54,7 +54,7 @@ impl CronSchedule {
         }
     }
 
-    /// The first time after `nanos`, both nanoseconds since the epoch.
+    /// Returns the first occurrence after `nanos`. Both are in nanoseconds since the epoch.
     pub(crate) fn next_after(&self, nanos: i64) -> Option<i64> {
         let from = Timestamp::from_nanosecond(i128::from(nanos)).ok()?;
         let from = from.to_zoned_datetime(self.zone.clone());
@@ -62,13 +62,13 @@ impl CronSchedule {
         i64::try_from(next.timestamp().as_nanosecond()).ok()
     }
 
-    /// How many times there are from `first`, which is one, until `now`.
+    /// Counts the occurrences from `first` to `now`, inclusive. `first` must be an occurrence.
     pub(crate) fn count(&self, first: i64, now: i64) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
         times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64
     }
 
-    /// A time in words, in the schedule's time zone.
+    /// Formats a timestamp in the schedule's time zone.
     pub(crate) fn format_time(&self, nanos: i64) -> String {
         let time = Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or(Timestamp::MAX);
         time.to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
@@ -132,7 +132,7 @@ mod tests {
             ("61 * * * *", "", "invalid schedule"),
             ("* * * * * *", "", "invalid schedule"),
             ("", "", "invalid schedule"),
-            ("0 0 30 2 *", "", "never comes"),
+            ("0 0 30 2 *", "", "never matches"),
             ("0 0 * * *", "Middle/Earth", "unknown time zone \"Middle/Earth\""),
         ] {
             let error = schedule(cron, zone).err().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Explains why a task is where it is, or why it has no node: whether each node would take it now, by the scheduler's filters.
+//! Placement diagnostics: evaluates the scheduler's filters for a task on every node.
 
 use swarm_api::{Service, Task};
 use swarm_raft_store::View;
@@ -9,7 +9,7 @@ use super::pass::cache::PassCache;
 use super::schedule::volume_affinity::has_writable_volumes;
 use super::schedule::{network_drivers, scheduler_view, task_group};
 
-/// What all nodes say to `task`, were it not placed yet, or to one more task of the service; the best first.
+/// Evaluates all nodes for `task` as if it were unscheduled, or for a new task of the service. The best node is first.
 pub(crate) fn explain(
     view: &View,
     service: &Service,
@@ -36,7 +36,7 @@ pub(crate) fn explain(
     fits
 }
 
-/// The node that has the volumes which the task writes to: the next one of its slot goes there first.
+/// Returns the node that holds the task's writable volumes, which is preferred for the slot's next task.
 fn volume_node(task: &Task) -> Option<&str> {
     let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
     Some(task.node_id.as_str()).filter(|node_id| has_volumes && !node_id.is_empty())

@@ -1,17 +1,17 @@
-//! The runs of a job, as its service keeps them. `control` begins a run with each change of a job, `reconcile` when its
-//! schedule says so. Only `reconcile` makes the tasks.
+//! Job run history, stored in the service object. `control` starts a run whenever a job changes, and `reconcile` starts
+//! scheduled runs. Only `reconcile` creates tasks.
 
 use swarm_api::time::from_nanos;
 use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
 
-/// Begins another run. Earlier ones end for it, unless the job's schedule allows several at a time.
+/// Starts a new run. Active runs are replaced unless the schedule allows concurrent runs.
 pub(crate) fn start_run(service: &mut Service, now: i64, message: &str) {
     let iteration = service.latest_run().map_or(0, |run| run.iteration) + 1;
     let allows_concurrent =
         service.schedule().is_some_and(|s| s.concurrency() == Concurrency::Allow);
     let runs = &mut service.job_status.get_or_insert_default().runs;
     for run in runs.iter_mut().filter(|run| !allows_concurrent && run.state() == RunState::Active) {
-        finish_run(run, now, RunState::Replaced, format!("ended for run {iteration}"));
+        finish_run(run, now, RunState::Replaced, format!("replaced by run {iteration}"));
     }
     runs.push(JobRun {
         iteration,
@@ -22,15 +22,15 @@ pub(crate) fn start_run(service: &mut Service, now: i64, message: &str) {
     prune_history(service);
 }
 
-/// Notes how a run ended.
+/// Records the result of a run.
 pub(crate) fn finish_run(run: &mut JobRun, now: i64, state: RunState, message: String) {
     run.set_state(state);
     run.finished_at = Some(from_nanos(now));
     run.message = message;
 }
 
-/// Forgets ended runs that are not kept; never the newest run. A job without a schedule keeps no other: a change makes it
-/// anew.
+/// Prunes finished runs beyond the history limit. The newest run is always retained, and is the only one retained for an
+/// unscheduled job.
 pub(crate) fn prune_history(service: &mut Service) {
     let keep = match service.schedule() {
         None => 0,

@@ -1,5 +1,5 @@
-//! Which tasks a service is to have: how many, in which slots, of which spec, and what becomes of those that ended. Where new
-//! tasks run and which addresses they get is decided afterwards.
+//! The orchestrator. Determines the number, slots and specs of a service's tasks and handles terminated tasks.
+//! Scheduling and address allocation happen in later stages.
 
 mod clock_skew;
 pub(crate) mod depends_on;
@@ -20,7 +20,7 @@ use swarm_api::{Task, TaskState};
 use super::pass::Pass;
 use super::pass::wake::Wake;
 
-/// Decides about one service. Returns when it must be looked at again though nothing changes.
+/// Orchestrates one service. Returns the time at which it must be reconciled again even without changes.
 pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     match pass.service(service_id) {
         Some(service) if settled::is_settled(pass, service) => Wake::default(),
@@ -28,7 +28,7 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     }
 }
 
-/// As [`orchestrate`], also where the service is at rest and nothing is to be decided.
+/// Like [`orchestrate`], but without the shortcut for settled services.
 pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     let mut wake = Wake::default();
     orphan::orphan_tasks(pass, service_id, &mut wake);
@@ -59,18 +59,14 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> Wake {
     wake
 }
 
-/// All tasks of a service that is gone are to be removed.
+/// Marks all tasks of a deleted service for removal.
 fn remove_all_tasks(pass: &mut Pass<'_>, service_id: &str) {
     let ids: Vec<String> = pass.tasks_of_service(service_id).map(|t| t.id.clone()).collect();
     for id in ids {
         pass.raise_desired_state(&id, TaskState::Remove);
         let node_removed = |t: &Task| !t.node_id.is_empty() && pass.node(&t.node_id).is_none();
         if pass.task(&id).is_some_and(|t| !t.is_terminal() && node_removed(t)) {
-            pass.set_observed_state(
-                &id,
-                TaskState::Orphaned,
-                "its node was removed from the swarm",
-            );
+            pass.set_observed_state(&id, TaskState::Orphaned, "node was removed from the swarm");
         }
     }
 }

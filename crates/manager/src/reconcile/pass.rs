@@ -1,5 +1,5 @@
-//! A view with the writes that a pass wants on top: what one step decided, the next one sees. Becomes a
-//! [`Plan`](crate::reconcile::Plan) at the end. Nothing here decides anything.
+//! Working state of a reconciliation pass: a store view overlaid with pending changes, so that each step observes the
+//! results of earlier steps. Converted to a [`Plan`](crate::reconcile::Plan) when the pass completes.
 
 pub(crate) mod addresses;
 pub(crate) mod backlog;
@@ -20,35 +20,35 @@ use swarm_raft_store::View;
 
 use cache::PassCache;
 
-/// Tasks written by one pass. More would hardly fit into its commit, and be decided again.
+/// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would have to be recomputed.
 const MAX_TASKS: usize = 5_000;
 
 /// Working copy of one pass.
 pub(crate) struct Pass<'a> {
-    /// What is known of the view without reading all of it.
+    /// Incrementally maintained indexes over the view.
     pub(crate) cache: &'a PassCache,
     pub(crate) view: &'a View,
-    /// Nanoseconds since the epoch; the same for the whole pass.
+    /// Timestamp of the pass, in nanoseconds since the epoch.
     pub(crate) now: i64,
     ids: &'a mut dyn FnMut() -> String,
-    /// Tasks written; `None` if removed.
+    /// Pending task changes by ID. `None` marks a deletion.
     pub(crate) tasks: HashMap<String, Option<Task>>,
     created_by_service: BTreeMap<String, Vec<String>>,
-    /// Tasks written that are on another node than the stored ones, by node.
+    /// IDs of tasks assigned to a different node in this pass, by node ID.
     moved_to: BTreeMap<String, BTreeSet<String>>,
-    /// Stored tasks of the service that was asked for last: the steps of a pass go through the same ones, one after the other.
+    /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
     recent: RefCell<(String, Rc<[&'a Task]>)>,
-    /// The template that was asked for last: tasks made from the same one have it in common.
+    /// The most recently interned spec, shared by tasks created from the same template.
     template: Interned<TaskSpec>,
     pub(crate) services: BTreeMap<String, Service>,
     pub(crate) nodes: BTreeMap<String, Node>,
     pub(crate) networks: BTreeMap<String, Network>,
-    /// Removed networks in which nobody is left.
+    /// Removed networks without remaining addresses.
     pub(crate) released_networks: Vec<String>,
 }
 
 impl<'a> Pass<'a> {
-    /// On top of the view that `cache` follows.
+    /// Creates a pass over the view of `cache`.
     pub(crate) fn new(cache: &'a PassCache, now: i64, ids: &'a mut dyn FnMut() -> String) -> Self {
         Pass {
             cache,
@@ -67,7 +67,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// How many more tasks the pass may write.
+    /// Returns the number of additional tasks that this pass can write.
     pub(crate) fn remaining_capacity(&self) -> usize {
         MAX_TASKS.saturating_sub(self.tasks.len())
     }
@@ -76,7 +76,7 @@ impl<'a> Pass<'a> {
         (self.ids)()
     }
 
-    /// The template as tasks hold it.
+    /// Returns a shared copy of `template`.
     pub(crate) fn intern_spec(&mut self, template: &TaskSpec) -> Interned<TaskSpec> {
         if *self.template != *template {
             self.template = template.clone().into();
@@ -115,12 +115,12 @@ impl<'a> Pass<'a> {
         self.view.all::<Network>().map(|n| self.networks.get(&n.id).unwrap_or(n))
     }
 
-    /// Those too that are removed, and only there for tasks that have yet to stop.
+    /// Returns all networks, including removed networks that are retained until their tasks stop.
     pub(crate) fn networks_with_removed(&self) -> impl Iterator<Item = &Network> {
         self.all_networks().chain(self.view.pending_delete())
     }
 
-    /// All tasks: the stored ones as they stand now, then those made in this pass.
+    /// Returns the stored tasks with pending changes applied, followed by the tasks created in this pass.
     pub(crate) fn all_tasks(&self) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.values().flatten();
         self.overlaid(self.view.all::<Task>()).chain(created.filter_map(|id| self.task(id)))
@@ -141,7 +141,7 @@ impl<'a> Pass<'a> {
         Rc::clone(&recent.1)
     }
 
-    /// Tasks that are on the node now, or are meant for it.
+    /// Returns the tasks assigned or preassigned to the node.
     pub(crate) fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
         let moved = self.moved_to.get(node_id).into_iter().flatten();
         let moved = moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id == node_id);
@@ -191,7 +191,7 @@ impl<'a> Pass<'a> {
             edit(&mut task);
             return self.put_task(task);
         };
-        // Most tasks are edited several times in the pass that makes them.
+        // Edit in place: most tasks are edited several times in the pass that creates them.
         let Some(task) = pending else { return };
         let old_node_id = task.node_id.clone();
         edit(task);
@@ -201,14 +201,14 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Raises what is desired of a task; it never falls.
+    /// Raises the task's desired state. The desired state never decreases.
     pub(crate) fn raise_desired_state(&mut self, id: &str, desired: TaskState) {
         if self.task(id).is_some_and(|t| t.desired_state() < desired) {
             self.edit_task(id, |t| t.set_desired_state(desired));
         }
     }
 
-    /// Sets what is observed of a task, where the manager is the one who knows.
+    /// Sets the task's observed state, for transitions determined by the manager.
     pub(crate) fn set_observed_state(&mut self, id: &str, state: TaskState, message: &str) {
         let now = self.now;
         self.edit_task(id, |t| {
@@ -234,19 +234,19 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Where a task stands among others by age: higher is younger. Clocks of managers differ, so times do not tell it.
+    /// Returns a sort key for task age; higher is newer. Uses the store index because manager clocks may differ.
     pub(crate) fn age_rank(&self, task: &Task) -> u64 {
         task.meta().map_or(u64::MAX, |m| m.created_index)
     }
 
-    /// When something was last written about a task; now, if in this pass. Never later than now.
+    /// Returns the time of the task's last change, at most the current time. Tasks changed in this pass return the current time.
     pub(crate) fn changed_at(&self, task: &Task) -> i64 {
         let stored = task.meta().and_then(|m| m.updated_at.as_ref().or(m.created_at.as_ref()));
         let stored = stored.filter(|_| !self.tasks.contains_key(&task.id));
         stored.map_or(self.now, to_nanos).min(self.now)
     }
 
-    /// When a task was made; now, if in this pass.
+    /// Returns the task's creation time, or the current time if it was created in this pass.
     pub(crate) fn created_at(&self, task: &Task) -> i64 {
         task.meta().and_then(|m| m.created_at.as_ref()).map_or(self.now, to_nanos)
     }

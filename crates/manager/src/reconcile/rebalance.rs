@@ -1,5 +1,5 @@
-//! Which tasks to move so that nodes are more equal. Only tasks that can be relieved before they stop, of services that are
-//! well: nobody's count falls for it. The moving itself is that off a drained node.
+//! Selects tasks to move to even out node load. Only tasks of healthy services that allow start-first replacement are
+//! eligible, so no service drops below its replica count. The move itself uses the drain logic.
 
 pub(crate) mod automatic;
 
@@ -12,19 +12,19 @@ use super::pass::cache::PassCache;
 use super::schedule::{network_drivers, scheduler_view, task_group};
 use super::slot::{may_overlap, replicas};
 
-/// A task that is to move.
+/// A planned task move.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Relocation {
     pub(crate) task: Task,
-    /// Hostname of its node.
+    /// Hostname of the current node.
     pub(crate) from: String,
-    /// Hostname of the node that it is to move to.
+    /// Hostname of the destination node.
     pub(crate) to: String,
-    /// What becomes more even by the move, in words.
+    /// Description of the imbalance that the move reduces.
     pub(crate) reason: String,
 }
 
-/// The best moves within these limits.
+/// Returns the best moves within `limits`.
 pub(crate) fn plan_relocations(view: &View, now: i64, limits: Limits) -> Vec<Relocation> {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
@@ -37,7 +37,7 @@ pub(crate) fn plan_relocations(view: &View, now: i64, limits: Limits) -> Vec<Rel
     moves.iter().filter_map(|task_move| relocation(view, task_move)).collect()
 }
 
-/// The tasks of a service that may move: it has all that it is to have, and nothing else is going on.
+/// Returns the service's movable tasks, or `None` unless all replicas are running and no update is in progress.
 fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Task>> {
     let busy =
         matches!(service.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);
@@ -47,7 +47,7 @@ fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Ta
     let is_running = |t: &&Task| t.should_run() && t.state() == TaskState::Running;
     let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(is_running).collect();
     let is_complete = tasks.len() as u64 >= replicas(service);
-    // Others are on their way already.
+    // Skip tasks that are already being moved.
     tasks.retain(|t| t.eviction_reason.is_empty());
     (is_complete && !tasks.is_empty()).then_some(tasks)
 }
@@ -67,7 +67,7 @@ fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
     Some(Relocation { task: view.get::<Task>(&task_move.task_id)?.clone(), from, to, reason })
 }
 
-/// Has the tasks moved, those that are still as they were.
+/// Marks the tasks for relocation if they are still running. Returns the number of marked tasks.
 pub(crate) fn relocate(tx: &mut Transaction, moves: &[Relocation]) -> Result<usize, StoreError> {
     let mut count = 0;
     for relocation in moves {

@@ -1,13 +1,12 @@
-//! The specs that a service had: every change of what its tasks are makes a revision that it can be brought back to.
+//! Service revision history. Every spec change other than scaling or a forced update creates a revision for rollback.
 
 use prost_types::Timestamp;
 use swarm_api::{Revision, Service, ServiceSpec};
 
-/// Revisions kept beside the present one.
+/// Maximum number of retained revisions, excluding the current spec.
 const MAX_REVISIONS: usize = 10;
 
-/// Puts `spec` in the place of the service's spec, which becomes its previous one and, if more than the number of tasks
-/// changes, a revision.
+/// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale changed, a revision.
 pub(crate) fn replace(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
     if without_scale(&old) != without_scale(&spec) {
@@ -19,22 +18,23 @@ pub(crate) fn replace(service: &mut Service, spec: ServiceSpec, now: Timestamp) 
     service.previous_spec = Some(old);
 }
 
-/// Number of the present spec.
+/// Returns the revision number of the current spec.
 pub(crate) fn current_number(service: &Service) -> u64 {
     service.history.last().map_or(1, |revision| revision.number + 1)
 }
 
-/// The spec of revision `number`, for as many tasks as there are now; or which numbers there are, in words.
+/// Returns the spec of revision `number` with the current replica count. The error lists the available revisions.
 pub(crate) fn spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
     let revision = service.history.iter().find(|revision| revision.number == number);
     let Some(spec) = revision.and_then(|revision| revision.spec.as_ref()) else {
         let numbers = service.history.iter().map(|revision| revision.number.to_string());
         let numbers: Vec<String> = numbers.collect();
         return Err(if numbers.is_empty() {
-            format!("has no version {number}: it was never changed")
+            format!("has no version {number}: it has never been updated")
         } else {
             format!(
-                "cannot go back to version {number}: it is at version {}, and {} are kept",
+                "cannot roll back to version {number}: current version is {}; available \
+                 versions: {}",
                 current_number(service),
                 numbers.join(", ")
             )
@@ -44,7 +44,7 @@ pub(crate) fn spec(service: &Service, number: u64) -> Result<ServiceSpec, String
     Ok(ServiceSpec { mode, ..spec.clone() })
 }
 
-/// Without what is changed from day to day: the number of tasks, and the demand to replace them.
+/// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
 fn without_scale(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: None, ..spec.clone() };
     if let Some(task) = &mut spec.task {
@@ -86,7 +86,9 @@ mod tests {
         let service = service_after((1..=12).map(|image| spec_with(image, 1)));
         assert_eq!(service.history.len(), MAX_REVISIONS);
         let error = spec(&service, 2).unwrap_err();
-        assert!(error.contains("it is at version 13, and 3, 4,"), "{error}");
-        assert!(spec(&service_after(std::iter::empty()), 1).unwrap_err().contains("never changed"));
+        assert!(error.contains("current version is 13; available versions: 3, 4,"), "{error}");
+        assert!(
+            spec(&service_after(std::iter::empty()), 1).unwrap_err().contains("never been updated")
+        );
     }
 }

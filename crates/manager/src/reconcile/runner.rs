@@ -1,5 +1,6 @@
-//! The loop around the pass: an idle reconciler acts at once on a commit, what happens meanwhile joins the next pass. The
-//! only place of the reconciler that reads the clock, draws ids and writes.
+//! The reconciler's event loop. When idle, it runs a pass immediately after a commit; commits that arrive during a pass
+//! are batched into the next one. This is the only reconciler module that reads the clock, generates IDs and writes to
+//! the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,33 +16,33 @@ use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, decide_in_scope};
 use crate::clock::Clock;
 
-/// Passes in a row that each wrote something before the loop slows down: an update of many slots takes fewer, so more mean
-/// that two rules disagree, and that must not eat the machine.
+/// Number of consecutive writing passes before the loop is throttled. Even large updates need fewer, so more indicate
+/// conflicting rules that would otherwise saturate the CPU.
 const MAX_BURST: u32 = 1000;
-/// Pause between passes from then on.
+/// Delay between passes while throttled.
 const BURST_DELAY: Duration = Duration::from_millis(100);
-/// Pause before a pass is tried again after a write that found no majority.
+/// Delay before retrying a pass after a write failed to reach a quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// Commits taken in one go before a pass.
+/// Maximum number of commits batched into one pass.
 const MAX_BATCHED_COMMITS: usize = 10_000;
 
-/// Why reconciling ended.
+/// Error that terminates the reconciler.
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
-    /// This manager does not lead any more.
-    #[error("reconciling ended with the leadership: {0}")]
+    /// This manager is no longer the leader.
+    #[error("reconciler stopped after losing leadership: {0}")]
     NotLeader(#[source] StoreError),
-    /// The store does not take writes any more.
+    /// The store no longer accepts writes.
     #[error("reconcile: {0}")]
     Store(#[source] StoreError),
 }
 
-/// Reconciles until cancelled, or until the store refuses for good.
+/// Runs the reconciler until canceled or until the store fails permanently.
 pub async fn run(store: Store, cancel: CancellationToken) -> Result<(), ReconcileError> {
     run_with_clock(store, Clock::system(), cancel).await
 }
 
-/// Like [`run`], with the time of `clock`.
+/// Like [`run`], but uses `clock` for the current time.
 pub async fn run_with_clock(
     store: Store,
     clock: Clock,
@@ -55,7 +56,7 @@ pub async fn run_with_clock(
     }
 }
 
-/// What is remembered between passes. All of it can be found again from the store.
+/// State carried between passes. It can be rebuilt entirely from the store.
 pub(super) struct Runner {
     store: Store,
     clock: Clock,
@@ -88,23 +89,20 @@ impl Runner {
             let wrote = self.step().await?;
             burst = if wrote { burst + 1 } else { 0 };
             if burst > MAX_BURST {
-                tracing::error!(
-                    passes = burst,
-                    "the reconciler keeps changing the state although nothing else does"
-                );
+                tracing::error!(passes = burst, "reconciler is not converging; throttling passes");
                 tokio::time::sleep(BURST_DELAY).await;
             }
         }
     }
 
-    /// Takes in what has happened and what is due. Returns whether there is anything to look at.
+    /// Collects new commits and expired timers. Returns whether a pass is needed.
     pub(super) fn collect_work(&mut self, events: &mut Subscription) -> bool {
         self.drain_events(events);
         self.wake_due();
         !self.scope.is_empty() || !self.backlog.is_empty()
     }
 
-    /// Takes in all commits that are there.
+    /// Processes the available commits without blocking.
     fn drain_events(&mut self, events: &mut Subscription) {
         for _ in 0..MAX_BATCHED_COMMITS {
             let Some(event) = events.next().now_or_never() else { return };
@@ -121,7 +119,7 @@ impl Runner {
         }
     }
 
-    /// Whether it only says that a service at rest stays so, and nobody waits for that.
+    /// Returns whether the change is normal task progress in a settled service while no service is waiting for a dependency.
     fn is_ignorable(&self, change: &Change) -> bool {
         let (Some(old), Some(new)) = (change.old::<Task>(), change.object::<Task>()) else {
             return false;
@@ -138,7 +136,7 @@ impl Runner {
         self.scope.services.extend(due);
     }
 
-    /// When services are due though nothing changes.
+    /// Returns the pending wake-up times by service ID.
     pub(super) fn wakes(&self) -> impl Iterator<Item = (&str, i64)> {
         self.wakes.iter().map(|(service_id, time)| (service_id.as_str(), *time))
     }
@@ -159,20 +157,20 @@ impl Runner {
         }
     }
 
-    /// One pass, one transaction. Returns whether something was written.
+    /// Runs one pass in one transaction. Returns whether the pass wrote any changes.
     pub(super) async fn step(&mut self) -> Result<bool, ReconcileError> {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
-        // Much may have changed, all of it at first: others write meanwhile.
+        // Update the cache outside the transaction, so that a large update does not block other writers.
         self.cache.update(&view);
         self.backlog.defer(&mut scope, &view);
         self.backlog.take_batch(&mut scope);
-        // Whoever may displace others keeps the room that it waits for only while it is looked at.
+        // With preemption, pending tasks keep their reservations only if they are included in every pass.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
             scope.services.extend(self.waiting.iter().cloned());
         }
-        // The services that they wait for may have changed.
+        // Their dependencies may have changed.
         scope.services.extend(self.blocked.iter().cloned());
         let now = self.clock.now_nanos();
         let result = self
@@ -223,13 +221,13 @@ impl Runner {
     }
 }
 
-/// Pauses after an error that may pass; returns one that does not.
+/// Sleeps after a transient error and returns a permanent one.
 async fn handle_error(error: StoreError) -> Result<(), ReconcileError> {
     match error {
         StoreError::NotLeader { .. } => Err(ReconcileError::NotLeader(error)),
         StoreError::Fatal(_) => Err(ReconcileError::Store(error)),
         other => {
-            tracing::warn!(error = %other, "could not write what a pass decided; trying again");
+            tracing::warn!(error = %other, "failed to commit reconciliation pass; retrying");
             tokio::time::sleep(RETRY_DELAY).await;
             Ok(())
         }

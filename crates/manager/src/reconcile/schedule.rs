@@ -1,4 +1,5 @@
-//! Puts waiting tasks on nodes: the scheduler chooses, the allocator gives addresses, and a task that has to wait says why.
+//! Assigns pending tasks to nodes. The scheduler selects a node, the allocator assigns addresses, and tasks that remain
+//! pending get a status message with the reason.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +17,10 @@ pub(crate) mod volume_affinity;
 
 use volume_affinity::schedule_with_affinity;
 
-/// Waiting tasks of one service and spec, in the order in which they are served.
+/// Pending tasks by service ID and spec version, in scheduling order.
 type PendingTasks = BTreeMap<(String, u64), Vec<Task>>;
 
-/// Places what waits of these services. Returns the services of which something still waits.
+/// Schedules the pending tasks of `services`. Returns the services that still have pending tasks.
 pub(crate) fn schedule_pending(
     pass: &mut Pass<'_>,
     pools: &mut Option<Pools>,
@@ -34,7 +35,7 @@ pub(crate) fn schedule_pending(
         });
         for task in pending_tasks(pass, service_id) {
             match (&allocated, &blocked) {
-                // Tasks of the spec before an update wait for nothing.
+                // Tasks of a previous spec version do not wait for dependencies.
                 (Ok(()), Some((version, reason))) if task.spec_version == *version => {
                     pass.set_observed_state(&task.id, TaskState::Pending, reason);
                 }
@@ -49,7 +50,7 @@ pub(crate) fn schedule_pending(
     if !pending.is_empty() {
         assign(pass, pools, &pending);
     }
-    // Also those that wait as before, of which nothing is written.
+    // Include tasks that remain pending without any change.
     let has_pending = |id: &String| pass.tasks_of_service(id).any(is_pending);
     services.into_iter().filter(has_pending).collect()
 }
@@ -91,7 +92,7 @@ fn decide(
             task_group(services.get(service_id.as_str())?, &tasks, &drivers)
         })
         .collect();
-    // Stable: equal ones are served in the order of their services' ids.
+    // The sort is stable, so groups with equal priority remain in service ID order.
     groups.sort_by_key(|group| {
         std::cmp::Reverse(services.get(group.service_id).map(Service::priority))
     });
@@ -108,7 +109,7 @@ fn decide(
         let result = match decision.outcome {
             Outcome::Unschedulable(reason) => Err(reason),
             Outcome::Preempt(preemption) => {
-                // All are placed: its room need not be kept any longer.
+                // All tasks have been placed, so the reservation can be released.
                 cluster.remove_task(&preemption.node_id, &task.id);
                 Err(preempt(pass, service, &task, &preemption))
             }
@@ -125,7 +126,7 @@ fn decide(
     }
 }
 
-/// Tasks of one service and spec, as the scheduler sees them; `drivers` as [`drivers`] has them.
+/// Builds the scheduler group for tasks of one service and spec. `drivers` is the result of [`network_drivers`].
 pub(crate) fn task_group<'a>(
     service: &'a Service,
     tasks: &[&'a Task],
@@ -144,12 +145,12 @@ pub(crate) fn task_group<'a>(
     })
 }
 
-/// Driver by network id.
+/// Returns the driver names by network ID.
 pub(crate) fn network_drivers(pass: &Pass<'_>) -> BTreeMap<String, String> {
     pass.all_networks().map(|n| (n.id.clone(), n.driver().name().to_owned())).collect()
 }
 
-/// Tells those to stop that are in the way of a more important task. Returns what that one waits for.
+/// Shuts down the tasks displaced by a higher-priority task. Returns that task's pending message.
 fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Preemption) -> String {
     let reason = format!("displaced by {}, priority {}", task.slot_name(), service.priority());
     for id in &preemption.displaced {
@@ -158,9 +159,9 @@ fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Pre
     }
     let host = pass.node(&preemption.node_id).map_or("", Node::hostname);
     if preemption.displaced.is_empty() {
-        format!("waits for tasks that are stopping on {host}")
+        format!("waiting for tasks to stop on {host}")
     } else {
-        format!("waits for less important tasks to stop on {host}")
+        format!("waiting for lower-priority tasks to stop on {host}")
     }
 }
 
@@ -199,16 +200,16 @@ fn assign_to_node(
     Ok(())
 }
 
-/// The scheduler's picture of the pass.
+/// Returns a copy of the scheduler view with the pass's pending changes applied.
 pub(crate) fn scheduler_view(pass: &Pass<'_>) -> ClusterView {
     let mut cluster = pass.cache.cluster().clone();
     apply_pending(pass, &mut cluster);
     cluster
 }
 
-/// Turns the picture of the view into that of the pass.
+/// Applies the pass's pending changes to the scheduler view.
 fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
-    // Of nodes, passes write nothing that matters here.
+    // Pending node changes do not affect scheduling.
     for (id, task) in &pass.tasks {
         cluster.replace_task(pass.view.get(id), task.as_ref());
     }
@@ -220,7 +221,7 @@ fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
         .then(|| pass.all_services().filter_map(priority_entry).collect());
 }
 
-/// Turns the picture of the pass, with what was placed, into that of the view.
+/// Reverts the pending changes and placements, restoring the scheduler view to the stored state.
 fn revert_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
         task.iter().for_each(|task| cluster.purge_task(task));

@@ -1,5 +1,5 @@
-//! Simulates what would become of the cluster after a change. The same passes run on a copy of the store, with agents that do at
-//! once what they are told, and a clock that jumps to the next time that something is due.
+//! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store, with agents that
+//! comply instantly and a clock that skips to the next wake-up time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,14 +15,14 @@ use super::runner::{ReconcileError, Runner};
 use crate::clock::Clock;
 use crate::dispatch::record;
 
-/// Steps after which a simulation ends, whatever is left to do: enough for an update of several hundred tasks, one at a time.
+/// Maximum number of simulation steps. Sufficient for updating several hundred tasks one at a time.
 const MAX_STEPS: usize = 5000;
-/// How far it looks ahead: an update with pauses of minutes comes to its end.
+/// Maximum simulated time. Sufficient for updates with delays of several minutes.
 const HORIZON: Duration = Duration::from_secs(12 * 3600);
-/// Longest time that a simulation may take: nobody waits longer for the answer, and it keeps a thread busy.
+/// Maximum real time for a simulation, which occupies a thread while the client waits.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Lets the store's cluster live until it comes to rest or `cancel` fires. Returns whether it came to rest.
+/// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires. Returns whether it converged.
 pub(crate) async fn simulate(
     store: &Store,
     start: i64,
@@ -47,7 +47,7 @@ pub(crate) async fn simulate(
             runner.step().await?;
         } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
             let view = store.view();
-            // Scheduled jobs would go on for ever.
+            // Ignore scheduled jobs, which never converge.
             let next_wake = |(id, wake_at): (&str, i64)| {
                 (!is_scheduled(&view, id) && wake_at <= end).then_some(wake_at)
             };
@@ -65,15 +65,15 @@ fn is_scheduled(view: &View, service_id: &str) -> bool {
     spec.is_some_and(|spec| spec.schedule.is_some())
 }
 
-/// The agents of all nodes that can be heard.
+/// Simulated agents for all reachable nodes.
 struct SimulatedAgents {
-    /// Tasks that may have something to do; `None`: all.
+    /// IDs of tasks that may need a status report. `None` selects all tasks.
     pending: Option<Vec<String>>,
     events: Subscription,
 }
 
 impl SimulatedAgents {
-    /// Reports that what is desired is so. Returns whether there was anything to report.
+    /// Reports tasks as having reached their desired state. Returns whether any status was reported.
     async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
         self.collect_changes();
         let view = store.view();
@@ -105,7 +105,7 @@ impl SimulatedAgents {
     }
 }
 
-/// What the task's agent would say next; `None` if it has nothing to say, or cannot be heard.
+/// Returns the task's next status report, or `None` if there is no change or its node is down.
 fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
     let reachable = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
     let state = match task.desired_state() {

@@ -1,4 +1,4 @@
-//! The tasks of a service by slot, and short questions about one task that every step of a pass asks.
+//! Grouping of a service's tasks by slot, and task predicates shared by the steps of a pass.
 
 pub(crate) mod new_task;
 pub(crate) mod node_condition;
@@ -17,10 +17,10 @@ use swarm_api::{
 use super::pass::Pass;
 use node_condition::NodeCondition;
 
-/// A place for one live task: a number (replicated) or a node (global). Each run of a job has its own.
+/// Position for one live task, identified by a number (replicated) or a node (global). Each job run has its own slots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
-    /// 0 if the service is no job.
+    /// Job iteration, or 0 if the service is not a job.
     pub(crate) run: u64,
     pub(crate) number: u64,
     pub(crate) node_id: String,
@@ -33,10 +33,10 @@ impl Slot {
     }
 }
 
-/// The service's tasks by slot, oldest first.
+/// Returns the service's tasks by slot, oldest first.
 pub(crate) fn slots<'d>(pass: &'d Pass<'_>, service_id: &str) -> BTreeMap<Slot, Vec<&'d Task>> {
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
-    // Tasks that are to be removed belong to no slot any more, but a new task must wait for them.
+    // Include tasks marked for removal, because a new task in the slot must wait for them to stop.
     for task in pass.tasks_of_service(service_id) {
         slots.entry(Slot::for_task(task)).or_default().push(task);
     }
@@ -46,18 +46,18 @@ pub(crate) fn slots<'d>(pass: &'d Pass<'_>, service_id: &str) -> BTreeMap<Slot, 
     slots
 }
 
-/// How far the service's tasks are to go.
+/// Returns the desired state for the service's active tasks.
 pub(crate) fn target_state(service: &Service) -> TaskState {
     if service.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
-/// Ended without having been told to, by its own fault or with its node.
+/// Returns whether the task terminated without being stopped by the manager, including through a node restart.
 pub(crate) fn exited_unexpectedly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && termination_reason(task) != TerminationReason::Evicted
 }
 
-/// Ended without having been told to, while its node went on.
+/// Returns whether the task terminated without being stopped by the manager or by a node restart.
 pub(crate) fn self_terminated(task: &Task) -> bool {
     exited_unexpectedly(task) && termination_reason(task) != TerminationReason::NodeRestarted
 }
@@ -68,13 +68,13 @@ fn termination_reason(task: &Task) -> TerminationReason {
         .map_or(TerminationReason::Unspecified, |status| status.termination_reason())
 }
 
-/// Time of the present status, nanoseconds.
+/// Returns the timestamp of the task's status, in nanoseconds since the epoch.
 pub(crate) fn status_at(task: &Task) -> i64 {
     let timestamp = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
     timestamp.map_or(0, to_nanos)
 }
 
-/// Replicas wanted; one where their number is not up to the service.
+/// Returns the desired replica count, or 1 if the service mode has none.
 pub(crate) fn replicas(service: &Service) -> u64 {
     service.replicas().unwrap_or(1)
 }
@@ -83,26 +83,25 @@ fn has_host_ports(service: &Service) -> bool {
     service.ports().iter().any(|port| !port.is_ingress() && port.published != 0)
 }
 
-/// The order in which a task is replaced, so far as the service decides it: whether there is room for two is for the
-/// scheduler to say.
+/// Returns the effective update order. The scheduler may still fall back to stop-first if there is no capacity for both tasks.
 pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> UpdateOrder {
     let configured = config.map_or(UpdateOrder::StopFirst, |c| c.order());
     if exclusivity_reason(service).is_some() { UpdateOrder::StopFirst } else { configured }
 }
 
-/// Why two tasks of one slot can never run at the same time, wherever they are, in words.
+/// Returns the reason two tasks of a slot can never run concurrently, even on different nodes.
 pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
     let singleton = service.task_spec().is_some_and(|spec| spec.singleton);
-    singleton.then_some("a singleton runs only once")
+    singleton.then_some("singleton tasks cannot overlap")
 }
 
-/// Whether the task starts only when the one before it in its slot has stopped.
+/// Returns whether the task starts only after its predecessor has stopped.
 pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
     let update_order = update_order(service, service.update_config());
     update_order == UpdateOrder::StopFirst || !task.stop_first_reason.is_empty()
 }
 
-/// Whether the task is there to be started, and nothing but the task before it keeps it from that.
+/// Returns whether the task is ready to start and is waiting only for its predecessor.
 pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
     let due = task.start_after.as_ref().map(to_nanos).is_none_or(|at| at <= pass.now);
     (task.desired_state(), task.state()) == (TaskState::Ready, TaskState::Ready)
@@ -110,8 +109,8 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
-/// Whether nothing speaks against two tasks of one slot for a moment: no port that only one can have, no files that both
-/// would write, and no job, whose work would be done twice.
+/// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with host ports or
+/// writable mounts.
 pub(crate) fn may_overlap(service: &Service) -> bool {
     let is_writable = |m: &Mount| m.r#type() != mount::Type::Tmpfs && !m.read_only;
     exclusivity_reason(service).is_none()

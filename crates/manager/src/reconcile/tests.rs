@@ -1,4 +1,4 @@
-//! The passes on a store without Raft: a small world of nodes whose agents do at once what is desired.
+//! Reconciler test harness: a standalone store with simulated agents that reach the desired state instantly.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ mod singletons;
 mod updates;
 
 const SECOND: i64 = 1_000_000_000;
-/// Passes after which a world must have come to rest.
+/// Maximum number of passes before the cluster must converge.
 const MAX_PASSES: usize = 20;
 
 pub(crate) struct World {
@@ -50,7 +50,7 @@ pub(crate) fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 }
 
 impl World {
-    /// A cluster with its ingress network and these nodes, all ready.
+    /// Creates a cluster with an ingress network and the given ready nodes.
     pub(crate) fn new(nodes: &[&str]) -> World {
         let world = World { store: Store::standalone(), now: 1000 * SECOND, task_count: 0 };
         world.create(Cluster {
@@ -125,7 +125,7 @@ impl World {
         self.create(Network { id: id.into(), spec: Some(spec), ..Default::default() });
     }
 
-    /// A service of `replicas` tasks whose id is its name.
+    /// Creates a replicated service that uses `name` as its ID.
     pub(crate) fn service(&self, name: &str, replicas: u64, change: impl Fn(&mut ServiceSpec)) {
         let container = Some(ContainerSpec { image: "app:1".into(), ..Default::default() });
         let mut spec = ServiceSpec {
@@ -143,7 +143,7 @@ impl World {
         self.create(service);
     }
 
-    /// As `control` updates a service: the former spec is kept, and a new template gets a new version.
+    /// Updates a service like `control`: saves the previous spec and increments the version if the task template changed.
     pub(crate) fn update(&self, name: &str, change: impl Fn(&mut ServiceSpec)) {
         self.edit::<Service>(name, |s| {
             let previous = s.spec.clone().unwrap();
@@ -161,7 +161,7 @@ impl World {
         self.update(name, |s| template(s).container.as_mut().unwrap().image = image.into());
     }
 
-    /// One pass, written.
+    /// Runs and commits one pass.
     pub(crate) fn pass(&mut self) -> Plan {
         let (now, task_count) = (self.now, &mut self.task_count);
         let result = self.store.transact(now, |tx| {
@@ -172,14 +172,14 @@ impl World {
             let cache = PassCache::new(tx.view());
             let plan = decide_in_scope(&cache, now, &mut ids, &Scope::full());
             let unchanged = *cache.cluster() == *PassCache::new(tx.view()).cluster();
-            assert!(unchanged, "passes leave the picture that they work in as it was");
+            assert!(unchanged, "pass should restore the cached scheduler view");
             plan.clone().apply(tx)?;
             Ok::<_, StoreError>(plan)
         });
         block_on(result).unwrap()
     }
 
-    /// Passes until nothing more is to be written; returns the last, empty plan.
+    /// Runs passes until there are no more writes. Returns the final, empty plan.
     pub(crate) fn run_passes(&mut self) -> Plan {
         for _ in 0..MAX_PASSES {
             let plan = self.pass();
@@ -187,7 +187,7 @@ impl World {
                 return plan;
             }
         }
-        panic!("the passes do not come to rest");
+        panic!("passes did not converge");
     }
 
     pub(crate) fn tasks(&self, service: &str) -> Vec<Task> {
@@ -218,7 +218,7 @@ impl World {
         self.get_service(name).update_status.map_or(UpdateState::UpdateNone, |s| s.state())
     }
 
-    /// Reports a state as the dispatcher writes it.
+    /// Reports a task state like the dispatcher.
     pub(crate) fn report(&self, task: &str, state: TaskState) {
         let now = Some(from_nanos(self.now));
         self.edit::<Task>(task, |t| {
@@ -230,14 +230,14 @@ impl World {
         });
     }
 
-    /// All running tasks of a service end with success.
+    /// Completes all running tasks of a service successfully.
     pub(crate) fn finish(&self, service: &str) {
         for task in self.tasks(service).iter().filter(|t| t.state() == TaskState::Running) {
             self.report(&task.id, TaskState::Complete);
         }
     }
 
-    /// All agents that can be heard do what is desired, save that images with `bad` in their name fail.
+    /// Moves the tasks on reachable nodes to their desired state. Tasks fail if their image name contains `bad`.
     pub(crate) fn run_agents(&self) {
         let view = self.store.view();
         for task in view.all::<Task>() {
@@ -262,7 +262,7 @@ impl World {
         }
     }
 
-    /// Passes and actions until both have nothing to do; time stands still.
+    /// Alternates passes and agent actions until both are idle, without advancing time.
     pub(crate) fn converge(&mut self) -> Plan {
         for _ in 0..MAX_PASSES {
             let version = self.store.view().version();
@@ -272,10 +272,10 @@ impl World {
                 return plan;
             }
         }
-        panic!("the world does not come to rest");
+        panic!("cluster did not converge");
     }
 
-    /// Lets time pass from one due moment to the next, for at most `seconds`.
+    /// Advances time by `seconds`, converging at each wake-up.
     pub(crate) fn advance(&mut self, seconds: i64) {
         let end = self.now + seconds * SECOND;
         loop {
@@ -291,7 +291,7 @@ impl World {
 }
 
 impl Plan {
-    /// The earliest time at which a pass must run though nothing changes.
+    /// Returns the earliest wake-up time.
     fn wake_at(&self) -> Option<i64> {
         self.wakes.values().flatten().min().copied()
     }
@@ -316,7 +316,7 @@ pub(crate) fn on_network(spec: &mut ServiceSpec, network: &str) {
     template(spec).networks.push(NetworkAttachmentConfig { target, ..Default::default() });
 }
 
-/// Two tasks of it must not run at the same time.
+/// Adds a writable volume, which prevents tasks from overlapping.
 pub(crate) fn with_volume(spec: &mut ServiceSpec) {
     let volume = Mount { source: "data".into(), target: "/data".into(), ..Default::default() };
     template(spec).container.as_mut().unwrap().mounts.push(volume);

@@ -1,21 +1,21 @@
-//! What one node or service used over the last day: every few seconds for the last minutes, and the means of longer spans
-//! before that.
+//! Multi-resolution usage history of a node or service for the last day. Recent samples have full resolution, and older
+//! ones are averaged.
 
 use std::collections::VecDeque;
 
 use prost_types::Timestamp;
 use swarm_api::UsageSample;
 
-/// Numbers of a sample.
+/// Number of values per sample.
 const VALUE_COUNT: usize = 6;
-/// How many samples of the level before make one, and how many are kept. With one every five seconds: ten minutes of them,
-/// three hours of minutes, and a day of ten minutes each.
+/// Downsampling factor and capacity of each level. With 5 s samples, the levels hold 10 minutes at 5 s, 3 hours at 1
+/// minute, and 1 day at 10 minutes.
 const LEVELS: [(usize, usize); 3] = [(1, 120), (12, 180), (10, 144)];
 
-/// A sample in 28 bytes. Its numbers are exact to seven digits.
+/// A sample packed into 28 bytes, with about seven significant digits per value.
 #[derive(Clone, Copy, Debug, Default)]
 struct PackedSample {
-    /// Seconds since 1970.
+    /// Seconds since the epoch.
     at: u32,
     values: [f32; VALUE_COUNT],
 }
@@ -52,17 +52,17 @@ fn seconds(at: i64) -> u32 {
     u32::try_from(at.max(0)).unwrap_or(u32::MAX)
 }
 
-/// Samples at one distance.
+/// Samples at one resolution.
 #[derive(Clone, Debug, Default)]
 struct Level {
     samples: VecDeque<PackedSample>,
-    /// The sum of those that have yet to make one.
+    /// Sum of the input samples that have not been averaged yet.
     sum: [f32; VALUE_COUNT],
     count: usize,
 }
 
 impl Level {
-    /// Returns the mean once there are `of` samples.
+    /// Accumulates `sample`. Stores and returns the mean after every `factor` samples.
     fn add(
         &mut self,
         sample: PackedSample,
@@ -87,12 +87,12 @@ impl Level {
     }
 }
 
-/// The past of a node or service, in at most 13 KB.
+/// Usage history of a node or service. Uses at most 13 KB.
 #[derive(Clone, Debug, Default)]
 pub struct History([Level; LEVELS.len()]);
 
 impl History {
-    /// Adds the newest sample.
+    /// Appends a sample.
     pub fn push(&mut self, sample: &UsageSample) {
         let mut next = PackedSample::pack(sample);
         for (level, (factor, capacity)) in self.0.iter_mut().zip(LEVELS) {
@@ -101,7 +101,7 @@ impl History {
         }
     }
 
-    /// The samples since a time in seconds since 1970, the oldest first. What is known more exactly is not repeated as a mean.
+    /// Returns the samples since `from` (seconds since the epoch), oldest first, at the highest available resolution.
     pub fn since(&self, from: i64) -> Vec<UsageSample> {
         let (from, mut until) = (seconds(from), u32::MAX);
         let mut newest_first = Vec::new();
@@ -119,7 +119,7 @@ impl History {
 mod tests {
     use super::*;
 
-    /// A history of `count` samples, five seconds apart. Each has its number as its memory.
+    /// Builds a history of `count` samples, five seconds apart, with the sequence number as memory usage.
     fn history(count: i64) -> History {
         let mut history = History::default();
         for number in 1..=count {

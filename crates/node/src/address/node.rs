@@ -1,12 +1,11 @@
-//! The addresses of this node, looked up anew at every start: a host may have got another address, or its daemon another
-//! flag.
+//! This node's addresses. They are resolved at every start, because the host's addresses or the daemon's flags may have changed.
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::address::{self, AddressError, Interface};
 use crate::state::settings::{RequestedAddresses, Settings};
 
-/// Where this node listens, and where other nodes find it.
+/// Listen, advertise and data path addresses of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddresses {
     pub listen: SocketAddr,
@@ -15,7 +14,7 @@ pub struct NodeAddresses {
 }
 
 impl NodeAddresses {
-    /// Resolves `request` on a host with these interfaces.
+    /// Resolves `request` against the host's interfaces.
     pub fn resolve(
         request: &RequestedAddresses,
         interfaces: &[Interface],
@@ -31,7 +30,7 @@ impl NodeAddresses {
         Ok(Self { listen, advertise, data_path })
     }
 
-    /// The addresses that a node with the settings `saved` should have now, on a host with these interfaces.
+    /// Resolves the current addresses from the `saved` settings, the flags and the host's interfaces.
     pub fn current(
         saved: &Settings,
         flags: &RequestedAddresses,
@@ -48,7 +47,7 @@ impl NodeAddresses {
             && self.data_path.to_string() == *data_path_addr
     }
 
-    /// Writes them into `settings`, also where this node is in its own list of managers.
+    /// Writes the addresses to `settings` and updates this node's entry in the manager list.
     pub fn write_to(&self, settings: &mut Settings) {
         let previous = std::mem::replace(&mut settings.advertise_addr, self.advertise.to_string());
         settings.listen_addr = self.listen.to_string();
@@ -61,8 +60,8 @@ impl NodeAddresses {
     }
 }
 
-/// The settings for this start. A flag counts if it has changed since the last start, else what was asked for then. An
-/// address that was found without being asked for stays as long as the host has it. If no address is found, all stay.
+/// Returns the settings for this start. A flag overrides the saved request only if it has changed since the last start.
+/// An autodetected address is retained while the host still has it. If resolution fails, the saved addresses are kept.
 pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Interface]) -> Settings {
     let mut settings = saved.clone();
     settings.requested = effective_request(saved, flags);
@@ -72,7 +71,7 @@ pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Inter
         Err(error) => {
             tracing::warn!(
                 %error,
-                "could not look up the addresses of this node: they stay as they were"
+                "failed to resolve node addresses; keeping the previous addresses"
             );
         }
     }
@@ -81,7 +80,7 @@ pub fn refresh(saved: &Settings, flags: &RequestedAddresses, interfaces: &[Inter
 
 fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedAddresses {
     let choose = |flag: &str, previous_flag: &str, requested: &str| {
-        // A flag that is not given any more takes nothing back.
+        // Omitting a flag does not reset the saved value.
         if flag.is_empty() || flag == previous_flag {
             requested.to_owned()
         } else {
@@ -96,8 +95,8 @@ fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedA
     }
 }
 
-/// Asks for the address that was found last, if nobody asks for another and the host still has it: an address that was just
-/// added to the host must not make the node move.
+/// Pins the previously detected address if no address is requested and the host still has it, so that adding an address
+/// to the host does not change the node's address.
 fn pin_detected_address(
     mut request: RequestedAddresses,
     saved: &Settings,
@@ -181,6 +180,6 @@ mod tests {
             (moved.listen_addr.as_str(), moved.advertise_addr.as_str()),
             ("192.0.2.7:99", "192.0.2.7:99")
         );
-        assert_eq!(refresh(&moved, &flags, &interfaces), moved, "and so it stays");
+        assert_eq!(refresh(&moved, &flags, &interfaces), moved, "refresh should be idempotent");
     }
 }

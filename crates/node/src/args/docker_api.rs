@@ -1,4 +1,4 @@
-//! Where Docker's API is served besides the socket that it always has, as the command line says it.
+//! Command-line values for additional Docker API sockets and ports.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use std::str::FromStr;
 use swarm_api::name;
 use swarm_docker_api::Access;
 
-/// What those get who may only look.
+/// Option that restricts a socket or port to read-only access.
 const READ_ONLY: &str = "read-only";
 
-/// A further socket of Docker's API: `PATH` or `PATH,read-only`.
+/// Additional Docker API socket: `PATH` or `PATH,read-only`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SocketArg {
     pub path: PathBuf,
@@ -25,29 +25,29 @@ impl FromStr for SocketArg {
             None => (text, Access::Full),
             Some((path, READ_ONLY)) => (path, Access::ReadOnly),
             Some((_, other)) => {
-                return Err(format!("want PATH or PATH,read-only, not \"{other}\""));
+                return Err(format!("invalid option \"{other}\": expected PATH or PATH,read-only"));
             }
         };
         if path.starts_with('/') {
             Ok(Self { path: path.into(), access })
         } else {
-            Err(format!("want a path that begins with /, not \"{path}\""))
+            Err(format!("invalid path \"{path}\": expected an absolute path"))
         }
     }
 }
 
-/// A port of Docker's API: `ADDRESS:PORT`, then `read-only` and `name=NAME`, each after a comma.
+/// Docker API TCP port: `ADDRESS:PORT[,read-only][,name=NAME]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortArg {
     pub address: SocketAddr,
     pub access: Access,
-    /// Further names and addresses of the host, for its certificate.
+    /// Additional hostnames and addresses for the server certificate.
     pub names: Vec<String>,
 }
 
 impl PortArg {
-    /// HOST:PORT by which `swarmctl` reaches it from other machines, those of the command line first. `host` is how other nodes
-    /// reach this one.
+    /// Returns the `HOST:PORT` addresses at which a remote `swarmctl` can reach this port, starting with the configured
+    /// names. `host` is the node's advertised address.
     pub fn addresses(&self, host: &str) -> Vec<String> {
         let ip = self.address.ip();
         if self.access == Access::ReadOnly || ip.is_loopback() {
@@ -60,7 +60,7 @@ impl PortArg {
     }
 }
 
-/// A name or address as it stands before a port.
+/// Encloses an IPv6 address in brackets so that a port can be appended.
 fn bracket_ipv6(name: &str) -> String {
     if name.contains(':') { format!("[{name}]") } else { name.to_owned() }
 }
@@ -71,28 +71,34 @@ impl FromStr for PortArg {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut options = text.split(',');
         let address = options.next().unwrap_or_default();
-        let address = address
-            .parse()
-            .map_err(|_| format!("want ADDRESS:PORT such as 0.0.0.0:2376, not \"{address}\""))?;
+        let address = address.parse().map_err(|_| {
+            format!("invalid address \"{address}\": expected ADDRESS:PORT, such as 0.0.0.0:2376")
+        })?;
         let (mut access, mut names) = (Access::Full, Vec::new());
         for option in options {
             match option.split_once('=') {
                 None if option == READ_ONLY => access = Access::ReadOnly,
                 Some(("name", name)) => names.push(parse_hostname(name)?),
-                _ => return Err(format!("want read-only or name=NAME, not \"{option}\"")),
+                _ => {
+                    return Err(format!(
+                        "invalid option \"{option}\": expected read-only or name=NAME"
+                    ));
+                }
             }
         }
         Ok(Self { address, access, names })
     }
 }
 
-/// Reads a port for browsers, which is the same but that nobody's role can be lowered there.
+/// Parses the web UI address, which uses the same format but does not support `read-only`.
 pub fn parse_ui_addr(text: &str) -> Result<PortArg, String> {
     let port: PortArg = text.parse()?;
     match port.access {
         Access::Full => Ok(port),
         Access::ReadOnly => {
-            Err("want name=NAME, not \"read-only\": roles say who may do what".into())
+            Err("invalid option \"read-only\": expected name=NAME; web UI access is controlled \
+                 by client roles"
+                .into())
         }
     }
 }

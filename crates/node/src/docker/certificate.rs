@@ -1,6 +1,6 @@
-//! The certificate that the ports for clients show, those of Docker's API and of metrics. The managers issue it, for the names by
-//! which clients reach this host; it is renewed in time, and at once when the names or the cluster's root change. Its key is in
-//! memory only.
+//! Server certificate for the Docker API and metrics ports. The managers issue it for the names that clients use to
+//! reach this host. It is renewed before it expires, and immediately when the names or the root CA change. The private
+//! key is only kept in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -15,26 +15,26 @@ use tokio::time::{sleep, timeout};
 use super::port::find;
 use crate::address::interfaces;
 
-/// Time between two looks at the host's names: timers stand still while it sleeps.
+/// Interval between checks of the host's names and the renewal time. Timers do not advance while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// After a failed attempt the next one waits.
+/// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// A manager answers within this time.
+/// Timeout for a manager's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// By which clients on the host itself reach it, or through a tunnel.
+/// Names used by clients on the same host or behind a tunnel.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// What a certificate was issued for: with anything else, another one is due.
+/// Inputs that a certificate was issued for. Any change triggers a renewal.
 #[derive(Debug, PartialEq)]
 struct CertificateInputs {
     names: Vec<String>,
-    /// Digest of the root that signs.
+    /// Digest of the signing root CA.
     issuer: String,
 }
 
-/// Keeps the certificate.
+/// Obtains and renews the server certificate.
 pub struct CertificateRenewer {
-    /// What the command line adds to the names of the host.
+    /// Additional names from the command line.
     pub names: Vec<String>,
     pub session: watch::Receiver<SessionState>,
     pub tls: watch::Sender<Option<ApiTls>>,
@@ -53,7 +53,10 @@ impl CertificateRenewer {
                 }
                 Err(error) => {
                     if error != last_error {
-                        tracing::warn!(error, "no certificate for the ports of clients");
+                        tracing::warn!(
+                            error,
+                            "failed to obtain server certificate for client ports"
+                        );
                         last_error = error;
                     }
                     RETRY_DELAY
@@ -66,14 +69,14 @@ impl CertificateRenewer {
         }
     }
 
-    /// Gets a certificate if one is due.
+    /// Requests a certificate if the current one is missing, outdated or due for renewal.
     async fn renew_if_needed(
         &self,
         session: &SessionState,
         issued_for: &mut Option<CertificateInputs>,
     ) -> Result<(), String> {
         let Some(message) = &session.message else {
-            // The node has left its cluster, or has never been in one.
+            // The node is not in a cluster.
             *issued_for = None;
             self.tls.send_replace(None);
             return Ok(());
@@ -87,13 +90,13 @@ impl CertificateRenewer {
         if is_fresh && issued_for.as_ref() == Some(&inputs) {
             return Ok(());
         }
-        // Without a manager, what there is goes on.
+        // Keep the current certificate while no manager is reachable.
         let Some(connection) = &session.connection else { return Ok(()) };
         let (key, csr_der) = new_csr().map_err(|error| error.to_string())?;
         let request = IssueApiCertificateRequest { csr_der, names: inputs.names.clone() };
         let mut client = NodeCaClient::new(connection.channel.clone());
         let response = timeout(REQUEST_TIMEOUT, client.issue_api_certificate(request)).await;
-        let response = response.map_err(|_| "no manager has answered in time".to_owned())?;
+        let response = response.map_err(|_| "timed out waiting for a manager".to_owned())?;
         let response = response.map_err(|status| status.message().to_owned())?.into_inner();
         let state = self.session.clone();
         let find = move |digest: &str| find(&state.borrow(), digest);
@@ -103,7 +106,7 @@ impl CertificateRenewer {
         for name in missing {
             tracing::warn!(
                 name,
-                "clients cannot use this name for Docker's API: a worker has its own ones only"
+                "name omitted from the Docker API certificate: workers may only use their own names"
             );
         }
         *issued_for = Some(inputs);

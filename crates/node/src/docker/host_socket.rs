@@ -1,5 +1,5 @@
-//! A socket of Docker's API on this node. Containers get no more there than their service may have, by whatever path they
-//! found it, and none of them keeps the others out.
+//! Docker API socket on this node. A container is limited to its service's access level regardless of the path used to
+//! connect, and cannot exhaust the connections of other callers.
 
 use std::io;
 use std::pin::Pin;
@@ -18,30 +18,31 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::server::peer;
 
-/// Connections at the same time: with the reserve, fewer than the server takes, so that newcomers always get to where an idle
-/// connection makes room for them.
+/// Maximum number of concurrent connections. Together with the reserve it is below the server's limit, so that a new
+/// connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 2048;
-/// As many of them may be one container's, or the host's: more than tools hold that listen and wait.
+/// Maximum number of connections per container, or for the host. Large enough for tools that hold many streaming connections.
 const CONNECTIONS_PER_PEER: usize = 1024;
-/// Connections of a read-only caller above its request limit, so that it gets an error for a request before it loses connections.
+/// Number of connections allowed above a read-only caller's request limit, so that its requests are rejected before its
+/// connections are.
 const EXTRA_CONNECTIONS: usize = 32;
 /// Concurrent lookups of the peer's container. Each uses a blocking thread.
 const PEER_LOOKUPS: usize = 4;
-/// Connections for the host's root when there is no other place left. Each newcomer there gets one, and the oldest one ends if it
-/// must: commands are short, and who listens for ever can do so again.
+/// Connections reserved for the host's root user when the limit is reached. A new connection evicts the oldest if
+/// necessary, because commands are short-lived and streaming clients can reconnect.
 const RESERVED_CONNECTIONS: usize = 64;
-/// Who is to be refused asks by then.
+/// Timeout for a denied client to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a container hears that may not use the API.
+/// Response to containers that are not allowed to use the API.
 const FORBIDDEN_RESPONSE: &[u8] =
     b"HTTP/1.0 403 Forbidden\r\nContent-Type: application/json\r\n\r\n\
-{\"message\":\"this service may not use Docker's API: see --docker-socket\"}\n";
+{\"message\":\"this service is not allowed to use the Docker API: see --docker-socket\"}\n";
 
-/// A socket whose clients may be in containers.
+/// Socket that accepts clients from the host and from containers.
 pub struct HostSocket {
     socket: Socket,
     engine: Engine,
-    /// By the ids of containers; the host's own processes have none.
+    /// Connections by container ID. Host processes use an empty ID.
     connections: ConnectionLimit<String>,
     reserve: ConnectionLimit<String>,
     lookups: Semaphore,
@@ -87,7 +88,7 @@ impl Listener for HostSocket {
         let permit = self.connections.acquire_up_to(key, max);
         let permit = permit.or_else(|| is_root.then(|| self.reserve.force_acquire(String::new())));
         let Some(permit) = permit else {
-            // Without a permit there is no waiting for the request; the response fits in the socket's buffer.
+            // Respond without waiting for the request, because no permit is held. The response fits in the socket buffer.
             let _ = incoming.write_all(TOO_MANY_CONNECTIONS).await;
             return None;
         };
@@ -108,16 +109,16 @@ impl Listener for HostSocket {
     }
 }
 
-/// Answers the first request. Before it, most clients would not listen.
+/// Responds to the first request with 403. Most clients would ignore a response sent before their request.
 async fn deny(mut client: UnixStream) {
     let mut request = [0; 4096];
     if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, client.read(&mut request)).await {
-        // Whoever does not read it has gone.
+        // An error means that the client has disconnected.
         let _ = client.write_all(FORBIDDEN_RESPONSE).await;
     }
 }
 
-/// A connection that ends when another one has got its permit.
+/// Connection that closes when its permit is evicted.
 pub struct HostConnection {
     stream: UnixStream,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -141,7 +142,7 @@ impl AsyncRead for HostConnection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // The server always waits for more to read, so this is the place where a connection can end by itself.
+        // The server always has a pending read, so eviction is enforced here.
         if self.evicted.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }

@@ -1,5 +1,5 @@
-//! The ports for clients from other machines: who comes in, and until when. A client proves itself by its certificate,
-//! which must be on the managers' list for as long as the connection lasts.
+//! TCP ports for remote clients. A client authenticates with its certificate, which must remain on the managers' allow
+//! list for the lifetime of the connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,45 +20,45 @@ use tonic::transport::server::Connected;
 use crate::server::callers;
 use crate::server::clients::AcceptedConnection;
 
-/// Clients that have yet to prove who they are: few enough that they leave places for others.
+/// Maximum number of unauthenticated connections, limited to leave capacity for authenticated clients.
 const MAX_HANDSHAKES: usize = 512;
-/// As many of them may come from one address, so that it cannot keep the others out.
+/// Maximum number of concurrent handshakes per source address, so that one address cannot block other clients.
 const HANDSHAKES_PER_ADDRESS: usize = 64;
-/// Connections of clients that have. With the others, they are fewer than the server takes, so that newcomers always get to where
-/// an idle connection makes room for them.
+/// Maximum number of authenticated connections. Together with the handshakes it is below the server's limit, so that a
+/// new connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 448;
-/// As many of them may be one client's: many programs may share its certificate.
+/// Maximum number of connections per client. Several processes may share one certificate.
 const CONNECTIONS_PER_CLIENT: usize = 128;
-/// A client proves who it is within this time.
+/// Timeout for a client to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first byte of a connection with TLS: a record of its handshake (RFC 8446, section 5.1).
+/// Content type of a TLS handshake record, the first byte of a TLS connection (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
-/// What clients without TLS are told, which Docker's show to their users.
+/// Response to plaintext clients. Docker clients display it to the user.
 const PLAINTEXT_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// The client whose certificate has this digest, by the managers' last word.
+/// Returns the client with this certificate digest from the latest session message.
 pub fn find(session: &SessionState, digest: &str) -> Option<ApiClient> {
     session.client(|client| client.digest == digest).cloned()
 }
 
-/// A port that is open.
+/// Listening TCP port.
 pub struct Port {
     listener: TcpListener,
     access: Access,
-    /// None while the node is in no cluster.
+    /// TLS configuration, or `None` while the node is not in a cluster.
     tls: watch::Receiver<Option<ApiTls>>,
     session: watch::Receiver<SessionState>,
     handshakes: ConnectionLimit<IpAddr>,
-    /// By the digests of clients' certificates.
+    /// Connections by client certificate digest.
     connections: ConnectionLimit<String>,
-    /// Takes those of `swarmctl`.
+    /// Receives `swarmctl` connections.
     calls: mpsc::Sender<AcceptedConnection>,
     budgets: Budgets,
 }
 
 impl Port {
-    /// Lets clients in at `listener` that `session` tells of, and gives none of them more than `access`.
+    /// Creates a port that accepts the clients listed in `session` and limits them to `access`.
     pub fn new(
         listener: TcpListener,
         access: Access,
@@ -83,7 +83,7 @@ impl Port {
         }
     }
 
-    /// Finds out who has connected. `None` if it is `swarmctl`, which is answered elsewhere.
+    /// Authenticates a connection. Returns `None` for `swarmctl` connections, which are handed to the gRPC server.
     async fn authenticate(
         &self,
         tcp: TcpStream,
@@ -94,10 +94,10 @@ impl Port {
         let read = tcp.peek(&mut first).await.map_err(|error| rejected(&error.to_string()))?;
         if read > 0 && first[0] != HANDSHAKE_RECORD {
             reject_plaintext(tcp).await;
-            return Err(rejected("the client speaks no TLS"));
+            return Err(rejected("client did not use TLS"));
         }
         let tls = self.tls.borrow().clone();
-        let tls = tls.ok_or_else(|| rejected("this node has no certificate for it yet"))?;
+        let tls = tls.ok_or_else(|| rejected("this node has no server certificate yet"))?;
         let address = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
         let handshake = address.run(async move { ClientConnection::accept(&tls, tcp).await });
         let mut connection =
@@ -106,7 +106,7 @@ impl Port {
         let client = client.ok_or_else(|| rejected("the client was removed"))?;
         let is_swarmctl = connection.is_grpc();
         if is_swarmctl && self.access == Access::ReadOnly {
-            return Err(rejected("swarmctl has no use for a read-only port"));
+            return Err(rejected("swarmctl cannot use a read-only port"));
         }
         let Some(permit) = self.connections.acquire_share(client.digest.clone()) else {
             // Reading the request first keeps the kernel from discarding the response on close.
@@ -118,16 +118,16 @@ impl Port {
         };
         let caller = callers::client_caller(&client, self.access == Access::ReadOnly);
         let account = self.budgets.account(caller);
-        tracing::debug!(client = client.name, is_swarmctl, "a client has connected");
+        tracing::debug!(client = client.name, is_swarmctl, "client connected");
         let (is_busy, evicted) = (permit.activity.busy(), permit.activity.evicted.clone());
         if is_swarmctl {
-            // It ends its connection when it has no more questions.
+            // `swarmctl` closes its connection after its last request.
             permit.activity.mark_busy();
         }
         let remote_addr = connection.connect_info().remote;
         let revoked = wait_revoked(self.session.clone(), client.clone());
         let stream = connection.close_on(async move {
-            // The connection keeps its permit until it ends.
+            // The permit is held until the connection closes.
             let _ = permit.activity.evicted.run_until_cancelled(revoked).await;
         });
         if is_swarmctl {
@@ -147,7 +147,7 @@ impl Port {
     }
 }
 
-/// Waits until the client is removed, its certificate expires or the node leaves its cluster.
+/// Waits until the client is removed, its certificate expires, or the node leaves the cluster.
 async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient) {
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
     let remaining =
@@ -175,14 +175,14 @@ impl Listener for Port {
 
     async fn admit(&self, (tcp, remote): Self::Incoming) -> Option<ClientConn<ClientConnection>> {
         let permit = self.handshakes.acquire(origin(remote.ip()))?;
-        // A small answer must not wait for the next one.
+        // Disable Nagle's algorithm so that small responses are not delayed.
         let _ = tcp.set_nodelay(true);
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.authenticate(tcp, remote));
         let result = permit.activity.evicted.run_until_cancelled(handshake).await?;
         match result {
             Ok(Ok(admitted)) => return admitted,
-            Ok(Err(error)) => tracing::debug!(%remote, %error, "refused a client of Docker's API"),
-            Err(_) => tracing::debug!(%remote, "a client of Docker's API did not say who it is"),
+            Ok(Err(error)) => tracing::debug!(%remote, %error, "rejected Docker API client"),
+            Err(_) => tracing::debug!(%remote, "Docker API client handshake timed out"),
         }
         None
     }

@@ -1,5 +1,5 @@
-//! The sockets of Docker's API: one for users of the host, two for tasks that mount it, and those that the command line names.
-//! They outlive the daemon, see [`swarm_socket_keeper`].
+//! Docker API sockets: one for host users, two for tasks, and any specified on the command line. The sockets outlive the
+//! daemon; see [`swarm_socket_keeper`].
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -25,30 +25,31 @@ use crate::args::Args;
 use crate::host::Host;
 use crate::server::bind_local;
 
-/// Who may use Docker's API on hosts that have it.
+/// Group that may use the Docker API, if it exists on the host.
 const GROUP: &str = "docker";
-/// Name of the program that keeps the sockets, beside the daemon's own.
+/// Name of the socket keeper binary, located next to the daemon binary.
 const KEEPER_BINARY: &str = "swarmd-sockets";
-/// Where that program listens, in the folder of the tasks' sockets.
+/// Name of the socket keeper's control socket in the task socket directory.
 const CONTROL_SOCKET: &str = "control";
-/// How long the program may take to listen.
+/// Timeout for the socket keeper to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks whether it does.
+/// Polling interval while the socket keeper starts.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// After the program has ended by itself the next one waits.
+/// Delay before restarting the socket keeper after an unexpected exit.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
-/// A socket that is to be there.
+/// Specification of a socket to serve.
 struct SocketSpec {
     path: PathBuf,
     access: Access,
-    /// Whether anybody who finds it may use it: what is in a container has other users than the host.
+    /// Whether the socket is mounted into tasks. Such a socket is world-writable, because container users differ from
+    /// host users.
     is_for_tasks: bool,
-    /// Whether another engine may have it instead.
+    /// Whether the socket is skipped if another engine uses the path.
     is_optional: bool,
 }
 
-/// The sockets for tasks, in a folder where nobody else on the host gets.
+/// Returns the socket paths for tasks. The task sockets are in a directory that other host users cannot access.
 pub fn for_tasks(args: &Args) -> DockerSockets {
     let dir = socket_dir(args);
     DockerSockets {
@@ -76,7 +77,7 @@ fn socket_specs(args: &Args) -> Vec<SocketSpec> {
     specs
 }
 
-/// What is there of them, to remove it again.
+/// Handle to the open sockets, used to remove them on shutdown.
 pub struct Sockets {
     control: PathBuf,
     paths: Vec<PathBuf>,
@@ -84,10 +85,10 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Takes the sockets over from the last daemon, and makes those that are missing.
+    /// Takes over the previous daemon's sockets and creates any that are missing.
     pub async fn open(host: &Host) -> Result<(Self, Vec<HostSocket>)> {
         let dir = socket_dir(&host.args);
-        fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
+        fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
         let (control, specs) = (dir.join(CONTROL_SOCKET), socket_specs(&host.args));
         let control_path = control.clone();
         let (previous, specs) =
@@ -114,42 +115,43 @@ impl Sockets {
         Ok((Self { control, paths, handed_over }, listeners))
     }
 
-    /// Waits until the process that keeps the sockets has them: a daemon may be stopped while it still starts.
+    /// Waits until the socket keeper holds the sockets, in case the daemon is stopped during startup.
     pub async fn wait_handed_over(&self) {
         if timeout(START_TIMEOUT, self.handed_over.cancelled()).await.is_err() {
             tracing::warn!(
-                "{KEEPER_BINARY} did not take the sockets in time: tasks may lose Docker's API"
+                "timed out handing over the sockets to {KEEPER_BINARY}; tasks may lose access \
+                 to the Docker API"
             );
         }
     }
 
-    /// Removes the sockets, and ends the process that keeps them.
+    /// Stops the socket keeper and removes the sockets.
     pub async fn remove(self) {
         let work = move || {
             let result = Client::connect(&self.control).and_then(Client::shutdown);
             if let Err(error) = result {
-                tracing::warn!(%error, "could not end {KEEPER_BINARY}");
+                tracing::warn!(%error, "failed to stop {KEEPER_BINARY}");
             }
             for path in self.paths {
                 if let Err(error) = fs::remove_file(&path) {
-                    tracing::warn!(%error, "could not remove {}", path.display());
+                    tracing::warn!(%error, "failed to remove {}", path.display());
                 }
             }
         };
         if let Err(error) = tokio::task::spawn_blocking(work).await {
-            tracing::warn!(%error, "the sockets of Docker's API were not removed");
+            tracing::warn!(%error, "failed to remove Docker API sockets");
         }
     }
 }
 
-/// What the process of the last daemon has of the sockets.
+/// Retrieves the sockets held by the previous daemon's socket keeper.
 fn take_over(
     control: &Path,
     specs: Vec<SocketSpec>,
 ) -> (Option<Client>, Vec<(SocketSpec, Option<StdListener>)>) {
     let mut previous = Client::connect(control).ok();
     let inherited = specs.into_iter().map(|spec| {
-        // One that cannot be taken is made anew.
+        // A socket that cannot be retrieved is recreated.
         let inherited = previous.as_mut().and_then(|previous| previous.take(&spec.path).ok()?);
         (spec, inherited)
     });
@@ -157,7 +159,7 @@ fn take_over(
     (previous, inherited)
 }
 
-/// The socket as it was `taken` over, or a new one; `None` if another engine has the path and may keep it.
+/// Returns the `inherited` socket or binds a new one. Returns `None` if an optional socket cannot be bound.
 async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Option<UnixListener>> {
     let path = spec.path.display();
     if let Some(inherited) = inherited {
@@ -166,14 +168,14 @@ async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Optio
     }
     match bind_local(&spec.path).await {
         Err(error) if spec.is_optional => {
-            tracing::warn!(%error, "Docker's API is not served on {path}");
+            tracing::warn!(%error, "not serving the Docker API on {path}");
             Ok(None)
         }
-        bound => bound.map(Some).with_context(|| format!("bind {path}")),
+        bound => bound.map(Some).with_context(|| format!("failed to bind {path}")),
     }
 }
 
-/// Root and the group `docker` may use a socket on the host; a task's is open to all users of its container.
+/// Restricts a host socket to root and the `docker` group. A task socket is accessible to all users in the container.
 fn set_permissions(spec: &SocketSpec) -> Result<()> {
     let path = &spec.path;
     let mode = if spec.is_for_tasks { 0o666 } else { 0o660 };
@@ -183,35 +185,36 @@ fn set_permissions(spec: &SocketSpec) -> Result<()> {
         }
         fs::set_permissions(path, Permissions::from_mode(mode))
     };
-    apply().with_context(|| format!("open {} to its users", path.display()))
+    apply().with_context(|| format!("failed to set permissions of {}", path.display()))
 }
 
-/// Has a process keep copies of the sockets, as long as the daemon runs.
+/// Supervises the process that holds duplicates of the sockets while the daemon is running.
 struct Keeper {
     binary: PathBuf,
     control: PathBuf,
     fds: Vec<(PathBuf, OwnedFd)>,
     cancel: CancellationToken,
-    /// Cancelled as soon as the process has the sockets, or cannot be started.
+    /// Canceled once the process holds the sockets or fails to start.
     handed_over: CancellationToken,
 }
 
 impl Keeper {
-    /// The process of the `last` daemon, which may be of an older release, ends first. Blocks until the daemon ends.
+    /// Stops the `previous` daemon's process, which may be an older version, and runs a new one. Blocks until the daemon stops.
     fn run(self, previous: Option<Client>) {
         if let Some(Err(error)) = previous.map(Client::shutdown) {
-            tracing::warn!(%error, "could not end {KEEPER_BINARY} of the last daemon");
+            tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");
         }
         loop {
             let result = self.run_process();
             self.handed_over.cancel();
             match result {
-                // Ended by this daemon.
+                // Stopped by this daemon.
                 Ok(()) if self.cancel.is_cancelled() => return,
-                Ok(()) => tracing::warn!("{KEEPER_BINARY} has ended, and is started again"),
+                Ok(()) => tracing::warn!("{KEEPER_BINARY} exited; restarting"),
                 Err(error) => tracing::warn!(
                     %error,
-                    "could not start {KEEPER_BINARY}: tasks lose Docker's API with the next restart"
+                    "failed to start {KEEPER_BINARY}; tasks will lose access to the Docker API \
+                     at the next restart"
                 ),
             }
             thread::sleep(RESTART_DELAY);
@@ -221,10 +224,10 @@ impl Keeper {
         }
     }
 
-    /// Starts the process and waits for its end.
+    /// Starts the process and waits for it to exit.
     fn run_process(&self) -> io::Result<()> {
         let mut command = Command::new(&self.binary);
-        // Whoever waits for the daemon's output shall not wait for that of this process.
+        // Do not inherit stdio, so that readers of the daemon's output do not wait for this process.
         command.arg(&self.control).current_dir("/");
         let mut process =
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -240,7 +243,7 @@ impl Keeper {
         let mut client = connect(&self.control, process)?;
         for (path, listener) in &self.fds {
             match client.store(path, listener) {
-                // Somebody has removed it: nobody can connect there any more.
+                // The socket file was removed, so it can no longer accept connections.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 result => result?,
             }
@@ -251,7 +254,7 @@ impl Keeper {
     }
 }
 
-/// Connects as soon as the process listens.
+/// Connects to the process once it is listening.
 fn connect(control: &Path, process: &mut Child) -> io::Result<Client> {
     let start = Instant::now();
     loop {
@@ -261,7 +264,7 @@ fn connect(control: &Path, process: &mut Child) -> io::Result<Client> {
             Err(_) => {}
         }
         if let Some(status) = process.try_wait()? {
-            return Err(io::Error::other(format!("it ended with {status}")));
+            return Err(io::Error::other(format!("process exited with {status}")));
         }
         thread::sleep(START_POLL_INTERVAL);
     }

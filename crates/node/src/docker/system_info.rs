@@ -1,4 +1,4 @@
-//! What Docker's clients are told of this host and that does not change while the daemon runs.
+//! Static system information reported to Docker clients.
 
 use std::io;
 use std::path::Path;
@@ -11,12 +11,12 @@ use swarm_engine::image::InsecureRegistry;
 
 use crate::host::Host;
 
-/// Keeps the daemon's id, in the state folder.
+/// File in the state directory that stores the daemon ID.
 const ID_FILE: &str = "engine-id";
-/// Names the host's distribution (os-release(5)).
+/// File that identifies the host's distribution. See os-release(5).
 const OS_RELEASE: &str = "/etc/os-release";
 
-/// Reads them, and gives the daemon its id when it starts for the first time.
+/// Collects the system information. Generates the daemon ID on first start.
 pub async fn collect(host: &Host) -> Result<SystemInfo> {
     let root = host.args.state_dir.clone();
     let read = move || -> io::Result<_> {
@@ -24,8 +24,8 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         Ok((load_or_create_id(&root.join(ID_FILE))?, distribution(&release), file_system(&root)))
     };
     let read = tokio::task::spawn_blocking(read).await?;
-    let (id, distribution, filesystem) = read.context("read or write the id of the daemon")?;
-    let kernel = nix::sys::utsname::uname().context("ask the kernel's release")?;
+    let (id, distribution, filesystem) = read.context("failed to read or write daemon ID")?;
+    let kernel = nix::sys::utsname::uname().context("failed to get kernel release")?;
     let args = &host.args;
     let insecure = args.registry_access().insecure;
     let node_info = NodeInfo::new(
@@ -63,7 +63,7 @@ fn registry_name(registry: &InsecureRegistry) -> String {
     }
 }
 
-/// The id that `file` has, or a new one.
+/// Reads the ID from `file`, generating and saving one if necessary.
 fn load_or_create_id(file: &Path) -> io::Result<String> {
     match std::fs::read_to_string(file) {
         Ok(id) if !id.trim().is_empty() => return Ok(id.trim().to_owned()),
@@ -75,7 +75,7 @@ fn load_or_create_id(file: &Path) -> io::Result<String> {
     Ok(id)
 }
 
-/// A random UUID of these bits.
+/// Formats random bits as a UUID.
 fn uuid(bits: u128) -> String {
     // Version 4, variant 1 (RFC 9562, section 5.4).
     let bits = bits & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
@@ -84,7 +84,7 @@ fn uuid(bits: u128) -> String {
     parts.join("-")
 }
 
-/// Its name for people and its version, as the text of `os-release` has them.
+/// Parses the display name and version of the distribution from the contents of `os-release`.
 fn distribution(release: &str) -> [String; 2] {
     let value = |key: &str| {
         let line = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
@@ -93,7 +93,7 @@ fn distribution(release: &str) -> [String; 2] {
     [value("PRETTY_NAME"), value("VERSION_ID")]
 }
 
-/// What has `folder`, in Docker's words.
+/// Returns the filesystem type of `dir`, using Docker's names.
 fn file_system(dir: &Path) -> String {
     let names: [(FsType, &str); 5] = [
         (statfs::EXT4_SUPER_MAGIC, "extfs"),

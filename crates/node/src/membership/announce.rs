@@ -1,5 +1,5 @@
-//! Answers managers that announce their address, on every node: managers that have all moved find each other through a
-//! worker that they both know.
+//! Handles manager address announcements. Runs on every node, so that managers that have all changed address can
+//! discover each other through a common worker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tonic::{Request, Response, Status};
 
 use crate::membership::managers::KnownManagers;
 
-/// Callers wait no longer for a manager that is starting here.
+/// Timeout for a request while the local manager is starting.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves [`Whereabouts`].
+/// Implementation of the [`ManagerDiscovery`] gRPC service.
 pub struct AnnounceService {
     managers: Arc<KnownManagers>,
 }
@@ -46,14 +46,14 @@ impl ManagerDiscovery for AnnounceService {
     ) -> Result<Response<AnnounceResponse>, Status> {
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Anonymous);
         let Caller::Node { role, .. } = &caller else {
-            return Err(Status::permission_denied("only nodes of the swarm may ask"));
+            return Err(Status::permission_denied("only swarm nodes may call this method"));
         };
         let addr = request.into_inner().addr;
         if !addr.is_empty() && *role != NodeRole::Manager {
-            return Err(Status::permission_denied("only managers say where they are"));
+            return Err(Status::permission_denied("only managers may announce an address"));
         }
         let response = tokio::time::timeout(TIMEOUT, self.handle(&caller, &addr)).await;
-        let busy = |_| Status::unavailable("the manager of this node is starting");
+        let busy = |_| Status::unavailable("the manager on this node is starting");
         Ok(Response::new(response.map_err(busy)??))
     }
 }

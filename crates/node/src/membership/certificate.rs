@@ -1,8 +1,8 @@
-//! Renews the node's certificate: in time before it expires, and at once when the node's role or the cluster's root changes.
-//! Also takes over the roots that the managers trust.
+//! Renews the node certificate before it expires, and immediately when the node's role or the root CA changes. Also
+//! updates the trusted root CAs from the managers.
 //!
-//! A node that was off until its certificate had expired proves its old key instead, and the managers decide whether it still
-//! is a member.
+//! If the certificate expired while the node was offline, the node proves possession of its old key, and the managers
+//! check that it is still a member.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -18,19 +18,20 @@ use tonic::{Code, Status};
 
 use crate::state::StateDir;
 
-/// A certificate is renewed at a random point between these parts of its life, so that not all nodes renew at once.
+/// Start of the renewal window, as a fraction of the certificate's validity period. Each node renews at a random point
+/// in the window to spread the load.
 const RENEWAL_WINDOW_START: f64 = 0.5;
 const RENEWAL_WINDOW_END: f64 = 0.8;
-/// Nodes that all must renew now wait for a random part of this time first.
+/// Maximum random delay before an urgent renewal, which may affect all nodes simultaneously.
 const MAX_JITTER: Duration = Duration::from_millis(500);
-/// After this time without an answer, the next manager is asked.
+/// Timeout for a renewal request, after which the next manager is tried.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a failed renewal.
+/// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The certificate's age is checked at least this often, because timers stand still while the host sleeps.
+/// Maximum interval between expiry checks. Timers do not advance while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why a certificate was not renewed; it is tried again later.
+/// Error from a failed renewal, which is retried later.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
     #[error("no manager renewed the certificate: {0}")]
@@ -39,16 +40,16 @@ pub enum RenewError {
     Ca(#[from] CaError),
 }
 
-/// Renews the certificate in `credentials`, on disk too.
+/// Renews the certificate in `credentials` and saves it to disk.
 pub struct CertificateRenewer {
     credentials: Credentials,
     state: StateDir,
-    /// Held while the identity changes, so that a slow answer does not undo a newer one.
+    /// Locked during identity updates, so that a slow response cannot overwrite a newer identity.
     update_lock: Mutex<()>,
     urgent: Notify,
-    /// Set when others may know the key, because it was on the disk unencrypted.
+    /// Whether the key may be compromised because it was stored unencrypted.
     exposed: AtomicBool,
-    /// Digest of the root that must sign certificates; empty until the managers have told it.
+    /// Digest of the root CA that must sign the certificate. Empty until received from the managers.
     required_issuer: watch::Sender<String>,
 }
 
@@ -64,7 +65,7 @@ impl CertificateRenewer {
         }
     }
 
-    /// Renews in time until dropped.
+    /// Renews the certificate on schedule until dropped.
     pub async fn run(&self, managers: watch::Receiver<Vec<String>>) {
         loop {
             let due = renewal_time(&self.credentials.identity(), rand::random());
@@ -73,7 +74,7 @@ impl CertificateRenewer {
                 () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
                 () = self.urgent.notified() => {
                     tokio::time::sleep(MAX_JITTER.mul_f64(rand::random())).await;
-                    // It may have been renewed for another reason meanwhile.
+                    // The certificate may have been renewed during the delay.
                     self.is_urgent()
                 }
             };
@@ -82,7 +83,7 @@ impl CertificateRenewer {
             }
             let addrs = managers.borrow().clone();
             if let Err(error) = self.renew(&addrs).await {
-                tracing::warn!(%error, "could not renew the certificate");
+                tracing::warn!(%error, "failed to renew certificate");
                 tokio::time::sleep(RETRY_DELAY).await;
                 if urgent {
                     self.urgent.notify_one();
@@ -91,10 +92,10 @@ impl CertificateRenewer {
         }
     }
 
-    /// Takes over the roots that the managers trust. Renews soon if they want certificates of another root than ours.
+    /// Updates the trusted root CAs, and schedules a renewal if the managers require a different issuer.
     pub async fn apply_session(&self, message: &SessionMessage) {
         if let Err(error) = self.update_roots(&message.root_ca_pem).await {
-            tracing::warn!(%error, "could not take over the trusted roots");
+            tracing::warn!(%error, "failed to update trusted root CAs");
         }
         self.required_issuer.send_replace(message.issuer.clone());
         if self.has_outdated_issuer() {
@@ -102,7 +103,7 @@ impl CertificateRenewer {
         }
     }
 
-    /// Renews soon with another key, because others may have read this one from the disk.
+    /// Schedules a renewal with a new key, because the current key may have been read from disk.
     pub fn replace_key(&self) {
         self.exposed.store(true, Ordering::Relaxed);
         self.urgent.notify_one();
@@ -126,16 +127,16 @@ impl CertificateRenewer {
         let identity = identity.with_roots(root_pem)?;
         self.state.save_roots(&identity)?;
         self.credentials.replace(identity);
-        tracing::info!("took over the trusted roots");
+        tracing::info!("updated trusted root CAs");
         Ok(())
     }
 
-    /// Gets a certificate for the node's present role from one of `managers`, saves it and uses it from now on.
+    /// Requests a certificate for the node's current role from one of `managers`, then saves and activates it.
     pub async fn renew(&self, managers: &[String]) -> Result<(), RenewError> {
         let _guard = self.update_lock.lock().await;
         let current = self.credentials.identity();
         let (key, csr_der) = new_csr()?;
-        let mut reason = "no manager is known".to_owned();
+        let mut reason = "no known managers".to_owned();
         for addr in managers {
             match self.request_renewal(&current, addr, &csr_der).await {
                 Ok(response) => {
@@ -143,7 +144,7 @@ impl CertificateRenewer {
                     let next =
                         current.validate_renewal(next.with_received_at(SystemTime::now()))?;
                     self.state.save_identity(&next)?;
-                    tracing::info!(role = ?next.role, "renewed the certificate");
+                    tracing::info!(role = ?next.role, "renewed certificate");
                     self.credentials.replace(next);
                     self.exposed.store(false, Ordering::Relaxed);
                     return Ok(());
@@ -154,7 +155,7 @@ impl CertificateRenewer {
         Err(RenewError::Rejected(reason))
     }
 
-    /// Proves the identity by the certificate, or by its key if nobody accepts the certificate any more.
+    /// Requests a renewal, authenticating with the certificate or, if it has expired, with its key.
     async fn request_renewal(
         &self,
         current: &Identity,
@@ -170,7 +171,7 @@ impl CertificateRenewer {
                 Err(status) => status,
             }
         };
-        // This node's clock may be wrong: a late certificate that gets no connection may have expired for the manager.
+        // The local clock may be wrong. If an old certificate fails to connect, the manager may consider it expired.
         let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
         let may_be_expired = no_connection && now >= renewal_time(current, 1.0);
         if !current.is_expired(now) && !may_be_expired {
@@ -183,7 +184,7 @@ impl CertificateRenewer {
     }
 }
 
-/// When `identity` is to be renewed; `share` in 0…1 says where in the allowed part of its life.
+/// Returns the renewal time of `identity`. `fraction`, from 0 to 1, selects a point in the renewal window.
 fn renewal_time(identity: &Identity, fraction: f64) -> SystemTime {
     identity
         .renewal_time(RENEWAL_WINDOW_START + (RENEWAL_WINDOW_END - RENEWAL_WINDOW_START) * fraction)
@@ -215,13 +216,13 @@ async fn renew_by_key(
     let mut client = NodeRecoveryClient::new(recovery_channel(addr, current).map_err(internal)?);
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
     let mut response = response.map_err(|_| timeout_error())??.into_inner();
-    // This connection proves only the manager's signature. New roots are learned later, over a connection with full checks.
+    // This connection only verifies the manager's signature. New root CAs are accepted later, over a fully verified connection.
     response.root_ca_pem.clone_from(&current.root_pem);
     Ok(response)
 }
 
 fn timeout_error() -> Status {
-    Status::unavailable(format!("no answer within {RENEW_TIMEOUT:?}"))
+    Status::unavailable(format!("no response within {RENEW_TIMEOUT:?}"))
 }
 
 #[cfg(test)]

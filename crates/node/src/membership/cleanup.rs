@@ -1,5 +1,5 @@
-//! What goes from a host when its node leaves its cluster: containers of tasks, networks, and the cluster's state. Volumes
-//! and images stay, as do the containers and networks of the host's own users.
+//! Removes task containers, cluster networks and cluster state when the node leaves a cluster. Volumes, images,
+//! standalone containers and local networks are retained.
 
 use anyhow::Result;
 use swarm_dns::supervisor::stop_server;
@@ -8,8 +8,7 @@ use swarm_overlay_net::{NODE_PREFIX, NodeNet};
 use crate::host::{Host, TASK_DNS_DIR};
 use crate::network;
 
-/// Removes everything, after the membership has stopped. A step that fails does not keep the others from being taken; the
-/// error tells of all that failed.
+/// Cleans up after the membership has stopped. Continues after a failed step and returns an error that lists all failures.
 pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     host.attachments.detach_all().await;
     let failures = swarm_agent::remove_containers(&host.engine).await;
@@ -19,31 +18,35 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     };
     let is_cluster_owned = |id: &String| !id.starts_with(NODE_PREFIX);
     if let Err(error) = stop_server(&host.args.run_dir.join(TASK_DNS_DIR)).await {
-        record("end the resolver of the containers", &error);
+        record("failed to stop the DNS server", &error);
     }
     for sandbox in net.sandboxes().await.into_iter().filter(is_cluster_owned) {
         if let Err(error) = net.delete_sandbox(&sandbox).await {
-            record("remove a sandbox", &error);
+            record("failed to remove a sandbox", &error);
         }
     }
     if let Err(error) = net.set_ingress(Vec::new()).await {
-        record("withdraw published ports", &error);
+        record("failed to unpublish ports", &error);
     }
     for network in net.list().await.into_iter().filter(is_cluster_owned) {
         if let Err(error) = net.remove(&network).await {
-            record("remove a network", &error);
+            record("failed to remove a network", &error);
         }
     }
     if let Err(error) = net.delete_keys().await {
-        record("forget the keys of encrypted networks", &error);
+        record("failed to delete the keys of encrypted networks", &error);
     }
     net.wait_deleted().await;
     if let Err(error) = network::reset_data_path(net).await {
-        record("leave the data path", &error);
+        record("failed to leave the data path", &error);
     }
     if let Err(error) = host.state.wipe() {
-        record("remove the cluster state", &error);
+        record("failed to remove the cluster state", &error);
     }
-    anyhow::ensure!(failures.is_empty(), "the node left, but {}", failures.join("; "));
+    anyhow::ensure!(
+        failures.is_empty(),
+        "the node left the cluster, but cleanup failed: {}",
+        failures.join("; ")
+    );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! How a node that joins gets its certificate: it asks the managers that it was told of until one issues it. While they have no
-//! leader, it waits for one.
+//! Obtains the first certificate of a joining node. Tries each specified manager until one issues it, and waits if the
+//! cluster has no leader.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,14 +14,14 @@ use tonic::{Code, Status};
 use crate::address;
 use crate::host::Host;
 
-/// After this time without a certificate, the next manager is asked.
+/// Timeout for a certificate request, after which the next manager is tried.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long managers are asked again that have no leader. Whoever waits for the join is told the reason in time.
+/// Maximum time to retry while the managers have no leader. Short enough to report the cause before the client times out.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Between two rounds over the managers.
+/// Delay between rounds of requests to all managers.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What a node gets when it joins.
+/// Result of enrolling a node.
 pub struct Enrollment {
     pub identity: Identity,
     /// Address of the manager that issued the certificate.
@@ -29,23 +29,23 @@ pub struct Enrollment {
     pub data_path_port: u16,
 }
 
-/// Why a manager issued no certificate.
+/// Reason that a manager did not issue a certificate.
 enum EnrollError {
-    /// There is none at this address.
+    /// No manager is reachable at the address.
     Unreachable(Status),
-    /// There is one, but it finds no leader, or none that answers in time.
+    /// The manager has no leader, or the leader did not respond in time.
     Leaderless(Status),
-    /// The others would say the same.
+    /// The request was rejected, and other managers would also reject it.
     Rejected(Status),
 }
 
-/// Gets a certificate from the first manager that gives one.
+/// Obtains a certificate from the first manager that issues one.
 pub async fn enroll(
     host: &Host,
     request: &JoinRequest,
     token: &JoinToken,
 ) -> Result<Enrollment, Status> {
-    // One for all attempts: by it the managers know that it is the same node.
+    // Use one key for all attempts, so that the managers recognize retries from the same node.
     let (key, csr_der) = new_csr().map_err(internal)?;
     let issue = IssueCertificateRequest {
         csr_der,
@@ -60,7 +60,7 @@ pub async fn enroll(
             Err(EnrollError::Leaderless(status)) if Instant::now() < deadline => {
                 tracing::debug!(
                     reason = status.message(),
-                    "the managers cannot let this node in yet"
+                    "managers cannot admit this node yet; retrying"
                 );
                 sleep(RETRY_DELAY).await;
             }
@@ -69,19 +69,20 @@ pub async fn enroll(
     };
     // All nodes of a cluster use the same port for overlay traffic.
     let port = u16::try_from(response.data_path_port).ok().filter(|port| *port > 0);
-    let data_path_port = port.ok_or_else(|| internal("the manager sent no data path port"))?;
+    let data_path_port =
+        port.ok_or_else(|| internal("the manager response has no data path port"))?;
     let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem);
     let identity = identity.map_err(internal)?.with_received_at(SystemTime::now());
     Ok(Enrollment { identity, remote, data_path_port })
 }
 
-/// Asks one manager after the other. Where some are out of reach and others have no leader, the latter counts.
+/// Tries each manager in order. A leaderless failure takes precedence over an unreachable manager.
 async fn try_managers(
     remotes: &[String],
     token: &JoinToken,
     issue: &IssueCertificateRequest,
 ) -> Result<(String, IssueCertificateResponse), EnrollError> {
-    let missing = Status::invalid_argument("the address of a manager is missing");
+    let missing = Status::invalid_argument("at least one manager address is required");
     let mut failure = EnrollError::Rejected(missing);
     for remote in remotes {
         let remote = with_default_port(remote);
@@ -116,13 +117,13 @@ async fn request_certificate(
         }
         Ok(Err(status)) => Err(EnrollError::Rejected(status)),
         Err(_) => {
-            let message = format!("{remote}: no answer within {ISSUE_TIMEOUT:?}");
+            let message = format!("{remote}: no response within {ISSUE_TIMEOUT:?}");
             Err(EnrollError::Leaderless(Status::unavailable(message)))
         }
     }
 }
 
-/// Changes the code: to the client, `Unavailable` means that this daemon does not answer.
+/// Replaces the `Unavailable` code, which the client would interpret as this daemon being unreachable.
 impl From<EnrollError> for Status {
     fn from(failure: EnrollError) -> Self {
         match failure {
@@ -132,14 +133,14 @@ impl From<EnrollError> for Status {
                 ErrorReason::NoLeader.status(Code::FailedPrecondition, message, &cause)
             }
             EnrollError::Unreachable(status) => Status::failed_precondition(format!(
-                "{}: give the address of a running manager, as 'swarmctl join-token' prints it",
+                "{}: specify the address of a running manager, as printed by 'swarmctl join-token'",
                 status.message()
             )),
         }
     }
 }
 
-/// Adds the default port to a manager's address if it has none.
+/// Appends the default port to a manager address that has no port.
 pub fn with_default_port(remote: &str) -> String {
     let remote = remote.trim();
     match remote.parse::<std::net::IpAddr>() {

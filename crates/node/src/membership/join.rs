@@ -1,4 +1,4 @@
-//! `init` makes a cluster, `join` enters one. Either the node is a member at the end, or nothing of the attempt is left.
+//! Implements `init`, which creates a cluster, and `join`, which joins one. A failed attempt leaves no state behind.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,18 +17,20 @@ use crate::membership::{Member, Membership};
 use crate::recover::force;
 use crate::state::settings::{RequestedAddresses, Settings};
 
-/// Validity of the first manager's certificate: 90 days, the default of a cluster.
+/// Validity of the first manager's certificate: the cluster default of 90 days.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-/// `join` waits this long until the node is ready, as Docker's does.
+/// Timeout for the node to become ready after `join`. Matches Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to leave this \
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to \
+ leave this \
      swarm and join another one.";
-const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attempt to join the swarm will \
+const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attempt to join the \
+ swarm will \
      continue in the background. Use the \"swarmctl info\" command to see the current swarm \
      status of your node.";
 
 impl Membership {
-    /// Makes a new cluster with this node as its first manager. Returns the node's id.
+    /// Creates a cluster with this node as its first manager. Returns the node ID.
     pub async fn init(&self, request: InitRequest) -> Result<String, Status> {
         let mut current = self.member.lock().await;
         self.ensure_unlocked()?;
@@ -64,7 +66,7 @@ impl Membership {
         Ok(node_id)
     }
 
-    /// Makes this manager the only one of its cluster, with all state. Containers go on meanwhile.
+    /// Creates a single-manager cluster from this manager's state. Containers keep running.
     async fn force_new_cluster(
         &self,
         current: &mut Option<Member>,
@@ -72,7 +74,7 @@ impl Membership {
     ) -> Result<String, Status> {
         let failed = |error: anyhow::Error| Status::failed_precondition(format!("{error:#}"));
         let Some(member) = current.take() else {
-            let message = "this node is in no cluster: there is nothing to make a new cluster from";
+            let message = "cannot force a new cluster: this node is not part of a cluster";
             return Err(Status::failed_precondition(message));
         };
         let identity = member.identity();
@@ -89,13 +91,13 @@ impl Membership {
         };
         let state = self.host.state.clone();
         let result = tokio::task::spawn_blocking(move || force::run(&state, &addresses)).await;
-        // After a failure too: then the node goes on as the member that it was.
+        // Reload even after a failure, so that the node resumes its previous membership.
         *current = Some(self.reload().await.map_err(failed)?);
         result.map_err(internal)?.map_err(failed)?;
         Ok(identity.node_id.clone())
     }
 
-    /// Enters the cluster that one of the remote managers belongs to. Returns the node's id and role.
+    /// Joins the cluster of one of the remote managers. Returns the node ID and role.
     pub async fn join(&self, request: JoinRequest) -> Result<(String, NodeRole), Status> {
         let mut current = self.member.lock().await;
         self.ensure_unlocked()?;
@@ -112,7 +114,7 @@ impl Membership {
             data_path: request.data_path_addr.clone(),
         };
         let mut settings = settings(&self.host, requested, 0)?;
-        // Before a manager is asked: an address in use must not leave a node in the cluster's list.
+        // Check the address before contacting a manager, so that a bind failure does not leave a stale node in the cluster.
         drop(bind(&settings).await.map_err(|e| Status::failed_precondition(format!("{e:#}")))?);
         let enrollment = enroll(&self.host, &request, &token).await?;
         let Enrollment { identity, remote, data_path_port } = enrollment;
@@ -130,7 +132,7 @@ impl Membership {
         }
     }
 
-    /// Saves the identity and the settings, then starts. If that fails, both are deleted again.
+    /// Saves the identity and the settings and starts the member. Deletes both on failure.
     async fn start_member(
         &self,
         identity: Identity,
@@ -148,7 +150,7 @@ impl Membership {
             Ok(member) => Ok(member),
             Err(error) => {
                 if let Err(error) = host.state.wipe() {
-                    tracing::error!(%error, "could not remove what a failed init or join has left");
+                    tracing::error!(%error, "failed to clean up after a failed init or join");
                 }
                 host.manager_routes.clear(NO_CLUSTER);
                 Err(Status::internal(format!("{error:#}")))
@@ -157,7 +159,7 @@ impl Membership {
     }
 }
 
-/// Waits until the managers have sent something, and the manager on this node, if there is one, can serve.
+/// Waits for the first session message and, on a manager, until the manager is ready.
 async fn wait_ready(member: &Member) -> bool {
     let has_session = member.session().wait_for(|state| state.message.is_some()).await.is_ok();
     match member.manager().await {
@@ -176,7 +178,7 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
     Ok((root, identity))
 }
 
-/// The settings of a new member, with the daemon's flags for what is not requested. Port 0 is the default.
+/// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0 selects the default.
 fn settings(
     host: &Host,
     requested: RequestedAddresses,
@@ -202,7 +204,7 @@ fn settings(
 fn validate_pools(request: &InitRequest) -> Result<(), Status> {
     let size = request.subnet_size;
     if size > 29 {
-        let message = format!("subnet size is out of range: {size}, want at most 29");
+        let message = format!("subnet size is out of range: {size}, expected at most 29");
         return Err(Status::invalid_argument(message));
     }
     for pool in &request.default_addr_pool {
@@ -210,14 +212,14 @@ fn validate_pools(request: &InitRequest) -> Result<(), Status> {
             Err(Status::invalid_argument(format!("invalid address pool \"{pool}\": {reason}")))
         };
         let Ok(ip) = pool.parse::<ipnet::IpNet>() else {
-            return invalid("want a subnet such as 10.20.0.0/16");
+            return invalid("expected a subnet such as 10.20.0.0/16");
         };
         if ip.addr() != ip.network() {
             return invalid(&format!("did you mean {}", ip.trunc()));
         }
         match ip {
             ipnet::IpNet::V6(net) if net.prefix_len() > 64 => {
-                return invalid("subnets of /64 are cut from IPv6 pools");
+                return invalid("an IPv6 pool must be large enough for /64 subnets");
             }
             ipnet::IpNet::V4(net) if size != 0 && size < u32::from(net.prefix_len()) => {
                 let message =

@@ -1,5 +1,4 @@
-//! Applies the cluster's settings for keys to the secrets on this node's disk: autolock, the recovery key, and new keys of
-//! the store.
+//! Applies the cluster's key settings to the secrets on this node's disk: autolock, the recovery key and store key rotation.
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use crate::state::StateDir;
 use crate::state::data_keys::{self, DataKeyFile};
 use crate::state::vault::VaultError;
 
-/// The keys in the node's cluster folder.
+/// Key store in the node's cluster directory.
 pub struct NodeKeyStore {
     state: StateDir,
     certificate: Arc<CertificateRenewer>,
@@ -23,7 +22,7 @@ impl NodeKeyStore {
 
     fn apply(&self, keys: &ManagerKeys) -> Result<(), VaultError> {
         let vault = self.state.vault();
-        // A manager that was restarted replays old settings before it gets to the newest.
+        // Ignore old settings, which a restarted manager replays before the latest.
         if keys.version < vault.version()? {
             return Ok(());
         }

@@ -1,5 +1,4 @@
-//! Leaves a cluster. A worker just goes; a manager refuses to go unless forced, and says what its leaving means for the
-//! others.
+//! Leaves a cluster. A worker leaves immediately. A manager must be forced, and reports the impact on the remaining managers.
 
 use std::time::Duration;
 
@@ -14,17 +13,18 @@ use crate::membership::cleanup::clean_up;
 use crate::membership::{LOCKED, LockedState, Member, Membership};
 use crate::network;
 
-/// The node leaves after this time even if no leader has taken it out of the voters. An election fits into it.
+/// Timeout for the leader to remove this node from the voters, after which the node leaves regardless. Long enough to
+/// cover an election.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A change of this node's role is waited for so long.
+/// Timeout for a pending role change to complete.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time without an answer, the next manager is asked.
+/// Timeout for a request, after which the next manager is tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause before all managers are asked again.
+/// Delay between rounds of requests to all managers.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 impl Membership {
-    /// Leaves the cluster and cleans up. Returns what the cluster has lost by it, or an empty text.
+    /// Leaves the cluster and cleans up. Returns a warning about the impact on the cluster, or an empty string.
     pub async fn leave(&self, force: bool) -> Result<String, Status> {
         let mut current = self.member.lock().await;
         if let Some(locked) = self.locked() {
@@ -50,7 +50,7 @@ impl Membership {
         Ok(warning)
     }
 
-    /// Leaves without the keys, and so without telling the other managers.
+    /// Leaves without the keys, and therefore without notifying the other managers.
     async fn leave_locked(&self, locked: &LockedState, force: bool) -> Result<String, Status> {
         if !force {
             let message = format!("{LOCKED} To leave without the key, use `--force`.");
@@ -63,17 +63,17 @@ impl Membership {
         result.map_err(failed)?;
         let id = &locked.subject.node_id;
         Ok(format!(
-            "this manager left while it was locked, without being taken out of the managers: if \
-             there are others, they count it as one that is down; there, run 'swarmctl node demote \
-             {id}' and 'swarmctl node rm {id}'"
+            "this manager left while locked and was not removed from the Raft group: any other \
+             managers will report it as down; run 'swarmctl node demote {id}' and 'swarmctl \
+             node rm {id}' on one of them"
         ))
     }
 }
 
-/// What the managers come to without this one.
+/// Impact of this manager's removal on the quorum.
 struct QuorumImpact {
     removal: Removal,
-    /// Whether this node is on its way to become a manager, or a worker.
+    /// Whether a promotion or demotion of this node is in progress.
     is_role_changing: bool,
 }
 
@@ -87,8 +87,8 @@ impl QuorumImpact {
     }
 }
 
-/// The manager of this node, or `None` if it is a worker. A node whose role changes is waited for: one that was just demoted
-/// leaves like any worker.
+/// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a recently demoted node
+/// leaves as a worker.
 async fn settled_manager(member: &Member) -> Option<(Manager, QuorumImpact)> {
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     loop {
@@ -100,11 +100,11 @@ async fn settled_manager(member: &Member) -> Option<(Manager, QuorumImpact)> {
     }
 }
 
-/// Has the leader take this node out of the voters. The error says why it still is one.
+/// Requests removal of this node from the Raft voters. Returns the reason on failure.
 async fn leave_voters(member: &Member) -> Result<(), String> {
     let deadline = Instant::now() + REMOVAL_TIMEOUT;
     let local_addr = member.settings().await.advertise_addr;
-    let mut reason = "no other manager is known".to_owned();
+    let mut reason = "no other known managers".to_owned();
     loop {
         for addr in other_managers(member, &local_addr).await {
             let Ok(channel) = member.credentials().channel(&addr) else { continue };
@@ -112,13 +112,13 @@ async fn leave_voters(member: &Member) -> Result<(), String> {
             let mut client = RaftMembershipClient::new(channel);
             match timeout_at(deadline, timeout(REQUEST_TIMEOUT, client.leave(request))).await {
                 Ok(Ok(Ok(_))) => return Ok(()),
-                // The leader refused, and no other manager can decide otherwise.
+                // The leader rejected the request, so other managers cannot accept it.
                 Ok(Ok(Err(status))) if status.code() == Code::FailedPrecondition => {
                     return Err(status.message().to_owned());
                 }
                 Ok(Ok(Err(status))) => reason = format!("{addr}: {}", cause(&status)),
                 Ok(Err(_)) => {
-                    reason = format!("{addr}: no answer within {} s", REQUEST_TIMEOUT.as_secs())
+                    reason = format!("{addr}: no response within {} s", REQUEST_TIMEOUT.as_secs())
                 }
                 Err(_) => return Err(reason),
             }
@@ -137,12 +137,11 @@ async fn other_managers(member: &Member, local_addr: &str) -> Vec<String> {
     addrs.into_iter().filter(|addr| addr != local_addr).collect()
 }
 
-/// Docker's text, with the numbers of managers.
+/// Returns Docker's error for a manager that leaves without `--force`, extended with the manager counts.
 fn leave_error(QuorumImpact { removal, is_role_changing }: &QuorumImpact) -> String {
     let effect = match removal.remaining {
         _ if *is_role_changing => {
-            "Its role is being changed, which is not done yet: try again later, \
-                               or use `--force` to suppress this message."
+            "Its role is being changed. Try again later, or use `--force` to suppress this message."
                 .to_owned()
         }
         0 => "Removing the last manager erases all current state of the swarm. Use `--force` to \
@@ -160,10 +159,10 @@ fn leave_error(QuorumImpact { removal, is_role_changing }: &QuorumImpact) -> Str
     )
 }
 
-/// Lists what is lost with the last manager.
+/// Describes the state that is deleted with the last manager.
 fn last_manager_warning(view: &View) -> String {
     format!(
-        "this was the last manager: the state of the swarm is gone ({} nodes, {} services, {} \
+        "this was the last manager: the swarm state was deleted ({} nodes, {} services, {} \
          networks, {} secrets, {} configs)",
         view.count::<Node>(),
         view.count::<Service>(),
@@ -173,23 +172,24 @@ fn last_manager_warning(view: &View) -> String {
     )
 }
 
-/// Tells what it means that the others still count this manager as a voter.
+/// Describes the impact of leaving while this manager is still a voter.
 fn stale_voter_warning(removal: &Removal, reason: &str) -> String {
     let Removal { managers, remaining_reachable, .. } = *removal;
     let needed = swarm_manager::quorum_of(managers);
     let effect = if remaining_reachable >= needed {
         format!(
-            "the others go on and count it as one that is down: {remaining_reachable} of {managers} \
-             answer, {needed} are needed; demote it there"
+            "the remaining managers keep their quorum and report it as down: \
+             {remaining_reachable} of {managers} are reachable, {needed} are required; demote \
+             it on one of them"
         )
     } else {
         format!(
-            "the swarm has lost its quorum: {remaining_reachable} of {managers} managers are left that \
-             answer, {needed} are needed; nothing can be changed until others come back or the \
-             swarm is recovered from one of them"
+            "the swarm has lost its quorum: {remaining_reachable} of {managers} managers are \
+             reachable, {needed} are required; no changes are possible until more managers \
+             return or the swarm is recovered from one of them"
         )
     };
-    format!("this manager left without being taken out of the managers ({reason}): {effect}")
+    format!("this manager left without being removed from the Raft group ({reason}): {effect}")
 }
 
 #[cfg(test)]
@@ -219,12 +219,12 @@ mod tests {
 
     #[test]
     fn forced_leave_reports_quorum_impact() {
-        let message = stale_voter_warning(&removal(3, 1), "m2 refused");
+        let message = stale_voter_warning(&removal(3, 1), "m2 rejected");
         assert!(
-            message.contains("(m2 refused): the swarm has lost its quorum: 1 of 3"),
+            message.contains("(m2 rejected): the swarm has lost its quorum: 1 of 3"),
             "{message}"
         );
-        let message = stale_voter_warning(&removal(5, 3), "no answer");
-        assert!(message.contains("the others go on"), "{message}");
+        let message = stale_voter_warning(&removal(5, 3), "no response");
+        assert!(message.contains("the remaining managers keep their quorum"), "{message}");
     }
 }

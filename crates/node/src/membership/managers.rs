@@ -1,5 +1,4 @@
-//! The managers that this node knows: those that the cluster told it of, those that announced another address since, and
-//! the one that runs here.
+//! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the local manager.
 
 use swarm_api::{ManagerPeer, SessionMessage};
 use swarm_ca::{Caller, Credentials};
@@ -12,16 +11,16 @@ use tonic::Status;
 use crate::state::StateDir;
 use crate::state::settings::Settings;
 
-/// Where the managers are, for everything on this node that calls them.
+/// Manager addresses, shared by all components on this node that call the managers.
 pub struct KnownManagers {
     credentials: Credentials,
     state: StateDir,
     settings: Mutex<Settings>,
-    /// Addresses of managers that moved.
+    /// Addresses of relocated managers.
     address_book: AddressBook,
-    /// The manager here. The lock is held while it starts.
+    /// Local manager. Locked while it is starting.
     local: Mutex<Option<Manager>>,
-    /// Addresses to call, in no order.
+    /// Addresses to connect to, in no particular order.
     addresses: watch::Sender<Vec<String>>,
 }
 
@@ -33,7 +32,7 @@ impl KnownManagers {
             state,
             settings: Mutex::new(settings),
             local: Mutex::new(None),
-            // Empty until `publish`: the manager here may not be called before it has started.
+            // Empty until `publish`, because the local manager must not be called before it has started.
             addresses: watch::Sender::new(Vec::new()),
         }
     }
@@ -50,12 +49,12 @@ impl KnownManagers {
         &self.address_book
     }
 
-    /// The addresses to call, as they change.
+    /// Subscribes to the manager addresses.
     pub fn addresses(&self) -> watch::Receiver<Vec<String>> {
         self.addresses.subscribe()
     }
 
-    /// The manager on this node, if there is one. Waits while it starts.
+    /// Returns the local manager, if any. Waits if it is starting.
     pub async fn local(&self) -> Option<Manager> {
         self.local.lock().await.clone()
     }
@@ -71,12 +70,12 @@ impl KnownManagers {
         Ok(manager)
     }
 
-    /// From now on this node has no manager. The caller shuts it down, while others may still ask for it.
+    /// Removes and returns the local manager. The caller shuts it down without blocking concurrent lookups.
     pub async fn take_local(&self) -> Option<Manager> {
         self.local.lock().await.take()
     }
 
-    /// Takes over the list of managers in a message of the cluster.
+    /// Updates the manager list from a session message.
     pub async fn update(&self, message: &SessionMessage) {
         let reported: Vec<String> = message.managers.iter().map(|m| m.addr.clone()).collect();
         if reported.is_empty() {
@@ -96,15 +95,15 @@ impl KnownManagers {
             if reported != settings.managers {
                 settings.managers = reported;
                 if let Err(error) = self.state.save_settings(&settings) {
-                    tracing::warn!(%error, "could not save the addresses of the managers");
+                    tracing::warn!(%error, "failed to save manager addresses");
                 }
             }
         }
         self.publish().await;
     }
 
-    /// Works out anew which addresses to call: those that the cluster told, and those of managers that moved. This node's own
-    /// is among them only while its manager runs.
+    /// Publishes the addresses reported by the cluster and the addresses of relocated managers. Includes this node's
+    /// address only while its manager is running.
     pub async fn publish(&self) {
         let has_local = self.local().await.is_some();
         let settings = self.settings.lock().await;
@@ -122,28 +121,28 @@ impl KnownManagers {
         });
     }
 
-    /// Notes that the manager `caller` is at `addr` now.
+    /// Records that the manager `caller` is now reachable at `addr`.
     pub async fn record_announcement(&self, caller: &Caller, addr: &str) -> Result<(), Status> {
         if let Some(manager) = self.local().await {
             return manager.handle_announcement(caller, addr);
         }
         let Caller::Node { node_id, .. } = caller else {
-            return Err(Status::permission_denied("only managers say where they are"));
+            return Err(Status::permission_denied("only managers may announce an address"));
         };
         if self.address_book.record(node_id, addr) {
-            tracing::info!(manager = node_id, addr, "a manager has another address now");
+            tracing::info!(manager = node_id, addr, "manager address changed");
             self.publish().await;
         }
         Ok(())
     }
 
-    /// Looks for managers at these addresses.
+    /// Probes the addresses for managers.
     pub async fn search(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         let results = match self.local().await {
             Some(manager) => manager.set_managers(addrs).await,
             None => {
                 let (credentials, book) = (self.credentials.clone(), self.address_book.clone());
-                // A worker has no address to announce: it only asks.
+                // A worker only queries and has no address to announce.
                 let announcer = Announcer { credentials, book, advertise_addr: String::new() };
                 announcer.announce(addrs.iter().map(Target::any).collect(), &[]).await
             }

@@ -1,6 +1,6 @@
-//! This node as a member of a cluster: its listener for other nodes, its agent, and its manager as long as it is one.
+//! A running cluster member: the listener for other nodes, the agent and, on a manager node, the manager.
 //!
-//! A member follows what the managers tell of the node: a new role, new managers, new roots.
+//! The member applies updates from the managers to its role, the manager list and the root CAs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,17 +40,18 @@ use crate::server::cluster_port::ClusterPort;
 use crate::server::router::Router;
 use crate::state::settings::{RequestedAddresses, Settings};
 
-/// Services that other nodes may call on a node that is no manager.
+/// Services available to other nodes even if this node is not a manager.
 const PEER_SERVICES: [&str; 3] =
     ["/swarm.v1.Peer/", "/swarm.v1.ManagerDiscovery/", "/swarm.v1.NodeEngine/"];
-const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
+const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to \
+ view or \
      modify cluster state. Please run this command on a manager node or promote the current node \
      to a manager.";
-const MANAGER_STARTING: &str = "the manager of this node is starting";
-/// Pause after a failed change of the role.
+const MANAGER_STARTING: &str = "the manager on this node is starting";
+/// Delay before retrying a failed role change.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// A membership that runs. Clones share it.
+/// Handle to a running membership. Clones share the same state.
 #[derive(Clone)]
 pub struct Member {
     inner: Arc<Inner>,
@@ -68,13 +69,13 @@ struct Inner {
 }
 
 impl Member {
-    /// Continues the membership that the disk tells of, at the addresses that the host has now.
+    /// Resumes the stored membership using the host's current addresses.
     pub async fn resume(host: &Arc<Host>, identity: Identity, saved: Settings) -> Result<Self> {
         let settings = refresh(&saved, &RequestedAddresses::from_args(&host.args), &interfaces());
         if settings != saved {
             let (from, to) = (&saved.advertise_addr, &settings.advertise_addr);
-            tracing::info!(from, to, "the addresses of this node were looked up anew");
-            host.state.save_settings(&settings).context("save the addresses")?;
+            tracing::info!(from, to, "node addresses changed");
+            host.state.save_settings(&settings).context("failed to save node addresses")?;
         }
         let listener = bind(&settings).await?;
         let remotes = other_managers(&settings);
@@ -83,8 +84,8 @@ impl Member {
             let started = member.inner.start_manager(Mode::Restart { remotes }).await;
             started.with_context(|| {
                 format!(
-                    "start the manager (if no other one has what is in {}, 'swarmd recover' makes \
-                     the cluster anew from a snapshot)",
+                    "failed to start the manager (if no other manager has the state in {}, run \
+                     'swarmd recover' to restore the cluster from a snapshot)",
                     host.state.raft().display()
                 )
             })?;
@@ -93,7 +94,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Begins with a fresh identity: with `mode` as a manager, without as a worker.
+    /// Starts a membership with a new identity, as a manager if `mode` is set and otherwise as a worker.
     pub async fn start(
         host: &Arc<Host>,
         identity: Identity,
@@ -112,7 +113,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Starts everything but the manager.
+    /// Starts all components except the manager.
     async fn open(
         host: &Arc<Host>,
         identity: Identity,
@@ -164,7 +165,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Answers other nodes. Calls for the manager are refused until it has started.
+    /// Serves other nodes. Manager calls are rejected until the manager has started.
     fn serve(&self, listener: TcpListener) {
         let Inner { host, credentials, managers, agent, cancel, .. } = &*self.inner;
         match credentials.identity().role {
@@ -185,7 +186,7 @@ impl Member {
         self.tracker.spawn(port.serve(listener));
     }
 
-    /// Calls the managers from now on, and follows what they tell of this node.
+    /// Publishes the manager addresses and spawns the tasks that apply session updates and renew the certificate.
     async fn spawn_background_tasks(&self) {
         self.inner.managers.publish().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
@@ -208,12 +209,12 @@ impl Member {
         self.inner.credentials.identity()
     }
 
-    /// Whether there is a session with the managers, and what they said last.
+    /// Subscribes to the session state.
     pub fn session(&self) -> watch::Receiver<SessionState> {
         self.inner.agent.session()
     }
 
-    /// The manager on this node, if there is one.
+    /// Returns the local manager, if any.
     pub async fn manager(&self) -> Option<Manager> {
         self.inner.managers.local().await
     }
@@ -222,37 +223,37 @@ impl Member {
         self.inner.managers.settings().await
     }
 
-    /// Looks for managers at these addresses.
+    /// Probes the addresses for managers.
     pub async fn search_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         self.inner.managers.search(addrs).await
     }
 
-    /// Proves this node's identity to others.
+    /// Returns this node's TLS credentials.
     pub fn credentials(&self) -> Credentials {
         self.inner.credentials.clone()
     }
 
-    /// What runs the tasks here.
+    /// Returns the agent that runs this node's tasks.
     pub fn agent(&self) -> &Agent {
         &self.inner.agent
     }
 
-    /// The data plane.
+    /// Returns the data plane.
     pub fn net(&self) -> &NodeNet {
         &self.inner.net
     }
 
-    /// Examines the networks of this node.
+    /// Returns the network diagnostics handle.
     pub fn doctor(&self) -> Doctor {
         self.inner.agent.doctor()
     }
 
-    /// Fetches images from other nodes.
+    /// Returns the image fetcher.
     pub fn fetcher(&self) -> Fetcher {
         self.inner.agent.fetcher()
     }
 
-    /// Ends what the membership runs here. Containers go on, and [`Member::resume`] continues the membership.
+    /// Stops the membership's services. Containers keep running, and [`Member::resume`] resumes the membership.
     pub async fn stop(&self) {
         let Inner { host, managers, agent, cancel, .. } = &*self.inner;
         let manager = managers.take_local().await;
@@ -274,7 +275,7 @@ impl Member {
         }
     }
 
-    /// Ends the membership for good, and removes from this host what belonged to it.
+    /// Leaves the cluster permanently and removes its resources from this host.
     pub async fn leave(self) -> Result<()> {
         self.inner.host.attachments.detach_all().await;
         self.stop().await;
@@ -290,7 +291,7 @@ impl Inner {
             credentials: self.credentials.clone(),
             state_dir: state.raft(),
             advertise_addr: self.managers.settings().await.advertise_addr,
-            data_keys: state.data_keys().context("read the keys of the store")?,
+            data_keys: state.data_keys().context("failed to read store encryption keys")?,
             clock: Clock::system(),
             storage: Some(NodeStorage {
                 key_store: Arc::new(key_store),
@@ -305,7 +306,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Tells the rest of the daemon what the managers say.
+    /// Forwards the agent's session state to the rest of the daemon.
     async fn forward_session(&self) {
         let mut session = self.agent.session();
         loop {
@@ -329,7 +330,7 @@ impl Inner {
                     && let Err(error) = self.change_role(role).await
                 {
                     let error = format!("{error:#}");
-                    tracing::warn!(?role, error, "could not change the role of this node");
+                    tracing::warn!(?role, error, "failed to change node role");
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -340,7 +341,7 @@ impl Inner {
         }
     }
 
-    /// Makes the certificate and the manager fit the role that the cluster gave this node.
+    /// Reconciles the certificate and the local manager with the role assigned by the cluster.
     async fn change_role(&self, role: NodeRole) -> Result<()> {
         let is_manager = self.managers.local().await.is_some();
         if self.credentials.identity().role == role && is_manager == (role == NodeRole::Manager) {
@@ -353,7 +354,7 @@ impl Inner {
             self.host.manager_routes.clear(NOT_A_MANAGER);
             self.managers.publish().await;
             manager.shutdown().await;
-            self.host.state.remove_manager_state().context("remove the store")?;
+            self.host.state.remove_manager_state().context("failed to remove the Raft store")?;
         }
         if self.credentials.identity().role != role {
             let managers = match role {
@@ -366,15 +367,15 @@ impl Inner {
             self.start_manager(Mode::Join { remotes: other_managers(&settings) }).await?;
             self.managers.publish().await;
         }
-        tracing::info!(?role, "this node has a new role");
+        tracing::info!(?role, "node role changed");
         Ok(())
     }
 }
 
-/// Binds the address that other nodes use.
+/// Binds the listener for other nodes.
 pub async fn bind(settings: &Settings) -> Result<TcpListener> {
     let addr = &settings.listen_addr;
-    TcpListener::bind(addr).await.with_context(|| format!("listen on {addr}"))
+    TcpListener::bind(addr).await.with_context(|| format!("failed to listen on {addr}"))
 }
 
 fn other_managers(settings: &Settings) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Moves the node when its host gets another address while the daemon runs: the membership stops and continues there, as at a
-//! start. Containers go on meanwhile.
+//! Relocates the node when the host's address changes at runtime. The membership is stopped and resumed at the new
+//! address, as on a restart. Containers keep running.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use crate::address::{Interface, interfaces};
 use crate::membership::{Member, Membership};
 use crate::state::settings::{RequestedAddresses, Settings};
 
-/// Time between two looks at the host's addresses.
+/// Interval between checks of the host's addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The node moves when so many looks in a row have found the same: an address may be gone for a moment while it is renewed.
+/// Number of consecutive checks that must agree before the node is relocated. An address can disappear briefly while it
+/// is renewed.
 const REQUIRED_CHECKS: u32 = 3;
 
 impl Membership {
-    /// Follows the host's addresses until the daemon ends.
+    /// Monitors the host's addresses until the daemon stops.
     pub async fn watch_host_addresses(&self) {
         let flags = RequestedAddresses::from_args(&self.host.args);
         let mut watcher = AddressWatcher::default();
@@ -31,7 +32,8 @@ impl Membership {
             let saved = member.settings().await;
             let Some(next) = watcher.check(&saved, &flags, &interfaces()) else { continue };
             if let Err(error) = self.relocate(&next).await {
-                let reason = format!("move this node to {}: {error:#}", next.advertise);
+                let reason =
+                    format!("failed to relocate this node to {}: {error:#}", next.advertise);
                 self.host.fatal.send_replace(Some(reason));
                 return;
             }
@@ -40,32 +42,32 @@ impl Membership {
 
     async fn relocate(&self, addresses: &NodeAddresses) -> Result<()> {
         let mut current = self.member.lock().await;
-        // The node may have left its cluster meanwhile.
+        // The node may have left the cluster since the check.
         let Some(member) = current.take() else { return Ok(()) };
-        tracing::info!(to = %addresses.advertise, "this host has other addresses: moving the node");
+        tracing::info!(to = %addresses.advertise, "host address changed; relocating node");
         member.stop().await;
         let (identity, mut settings) =
             (Identity::clone(&member.identity()), member.settings().await);
-        // Saved first: a host with several interfaces could not choose anew, and the node would stay where it was.
+        // Save first, because autodetection fails on a host with several interfaces and would keep the old address.
         addresses.write_to(&mut settings);
-        self.host.state.save_settings(&settings).context("save the addresses")?;
+        self.host.state.save_settings(&settings).context("failed to save node addresses")?;
         *current = Some(Member::resume(&self.host, identity, settings).await?);
         Ok(())
     }
 }
 
-/// Remembers what earlier looks at the host have found.
+/// Detects a stable change of the host's address.
 #[derive(Default)]
 struct AddressWatcher {
-    /// The node's address, with the interface that has it or had it. An address that the host never had leads here from
-    /// elsewhere, and the node keeps it.
+    /// The node's address and the interface on which it was last observed. An address that was never on this host is
+    /// assumed to be forwarded to it and is kept.
     last_seen: Option<Interface>,
-    /// Where the node should be instead, and how many looks in a row have found that.
+    /// Candidate addresses and the number of consecutive checks that found them.
     next: Option<(NodeAddresses, u32)>,
 }
 
 impl AddressWatcher {
-    /// Returns the new addresses once it is sure that the old one is gone and another one there.
+    /// Returns the new addresses once enough checks confirm that the old address was replaced.
     fn check(
         &mut self,
         saved: &Settings,
@@ -80,7 +82,8 @@ impl AddressWatcher {
         }
         let (link, _) =
             self.last_seen.as_ref().filter(|(_, last_seen)| *last_seen == advertised)?;
-        // Only the same interface counts: while its cable is out, the others have addresses that no other node reaches.
+        // Only consider the same interface. While its link is down, the addresses of other interfaces are unreachable
+        // from other nodes.
         let candidates: Vec<Interface> =
             interfaces.iter().filter(|(name, _)| name == link).cloned().collect();
         let next = NodeAddresses::current(saved, flags, &candidates).ok();
@@ -122,14 +125,14 @@ mod tests {
         let (mut watcher, flags) = (AddressWatcher::default(), RequestedAddresses::default());
         let mut check = |address: &str| watcher.check(&saved, &flags, &host(address));
         let mut poll = |address: &str| (0..REQUIRED_CHECKS).find_map(|_| check(address));
-        assert_eq!(poll("198.51.100.1"), None, "the host never had the address: it is another's");
+        assert_eq!(poll("198.51.100.1"), None, "address that was never local should be kept");
         assert_eq!(poll("192.0.2.1"), None);
-        assert_eq!(poll(""), None, "without its cable");
+        assert_eq!(poll(""), None, "link down should not relocate the node");
         let next = poll("198.51.100.1").unwrap();
         assert_eq!(next.advertise, "198.51.100.1:2377".parse().unwrap());
         let mut moved = saved.clone();
         next.write_to(&mut moved);
         let resumed = refresh(&moved, &flags, &host("198.51.100.1"));
-        assert_eq!(resumed, moved, "it stays there although the host has another interface");
+        assert_eq!(resumed, moved, "new address should be kept despite the other interface");
     }
 }

@@ -1,5 +1,4 @@
-//! A manager whose keys are locked (autolock): it refuses calls until it gets the unlock key. Its containers run all the
-//! while.
+//! Autolock support. A locked manager rejects requests until it receives the unlock key. Its containers keep running.
 
 use anyhow::{Context, Result};
 use swarm_ca::{CertificateSubject, Identity, StoredIdentity, UnlockKey};
@@ -10,21 +9,21 @@ use crate::membership::Membership;
 use crate::state::settings::Settings;
 use crate::state::vault::VaultError;
 
-/// Error of all calls for a manager that is locked.
+/// Error message returned for every request to a locked manager.
 pub const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. \
      Please use \"swarmctl unlock\" to unlock it.";
 const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
 
-/// What is known of a locked membership without its keys.
+/// Membership details that are available while the keys are locked.
 #[derive(Debug, Clone)]
 pub struct LockedState {
-    /// From the certificate, which is no secret.
+    /// Subject of the node certificate, which is stored unencrypted.
     pub subject: CertificateSubject,
     pub settings: Settings,
 }
 
 impl Membership {
-    /// Returns the identity if nothing is locked. Else the node is locked from now on.
+    /// Returns the identity if all keys are accessible. Otherwise marks the node as locked and returns `None`.
     pub(super) fn check_lock(
         &self,
         stored: StoredIdentity,
@@ -33,7 +32,7 @@ impl Membership {
         let subject = match stored {
             StoredIdentity::Locked(subject) => subject,
             StoredIdentity::Unlocked(identity) => {
-                if !self.host.state.vault().is_locked().context("read the keys")? {
+                if !self.host.state.vault().is_locked().context("failed to read keys")? {
                     return Ok(Some(*identity));
                 }
                 CertificateSubject {
@@ -48,12 +47,12 @@ impl Membership {
         Ok(None)
     }
 
-    /// `None` if the node is not locked.
+    /// Returns the locked state, or `None` if the node is not locked.
     pub fn locked(&self) -> Option<LockedState> {
         self.locked.lock().clone()
     }
 
-    /// Ends the locked state after all keys were deleted.
+    /// Clears the locked state after all keys have been deleted.
     pub(super) fn clear_lock(&self) {
         *self.locked.lock() = None;
         self.host.manager_routes.clear(NO_CLUSTER);
@@ -66,7 +65,7 @@ impl Membership {
         }
     }
 
-    /// Continues the membership with the unlock key, if it is the right one.
+    /// Validates the unlock key and resumes cluster membership.
     pub async fn unlock(&self, key: &str) -> Result<(), Status> {
         let mut current = self.member.lock().await;
         if self.locked().is_none() {
@@ -88,7 +87,7 @@ impl Membership {
         let member = self.reload().await;
         *current = Some(member.map_err(|e| Status::internal(format!("{e:#}")))?);
         *self.locked.lock() = None;
-        tracing::info!("this manager was unlocked");
+        tracing::info!("manager unlocked");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! What each manager tells of the cluster, as it knows it. Queries take the most over all managers.
+//! Cluster metrics, exported by each manager from its local state. Queries should use the maximum across managers.
 
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::{StackQuotaStatus, UpdateState, UsageSample};
@@ -9,10 +9,10 @@ use swarm_manager::control::metrics::{Metrics, ServiceMetrics};
 
 use super::metric::Metric;
 
-/// Billionths of a CPU in one.
+/// Number of nano-CPUs in one CPU.
 const NANO_CPUS_PER_CPU: f64 = 1e9;
 
-/// All of them, also those that are unknown at the moment.
+/// Returns all cluster metrics, including metrics that currently have no samples.
 pub fn metrics(stats: &Metrics) -> Vec<Metric> {
     let mut metrics = object_metrics(stats);
     metrics.extend(service_metrics(&stats.services));
@@ -32,13 +32,19 @@ fn object_metrics(stats: &Metrics) -> Vec<Metric> {
     });
     let objects = stats.objects.iter().map(|(kind, count)| ([*kind], *count as f64));
     vec![
-        Metric::gauge("swarm_nodes", "Nodes by state, availability and role.")
+        Metric::gauge("swarm_nodes", "Number of nodes by state, availability and role.")
             .with_labels(["state", "availability", "role"], nodes),
-        Metric::gauge("swarm_tasks", "Tasks by state, those that are kept for their log too.")
-            .with_labels(["state"], tasks),
-        Metric::gauge("swarm_service_updates", "Services by the state of their last update.")
-            .with_labels(["state"], updates),
-        Metric::gauge("swarm_store_objects", "Objects in the store by kind.")
+        Metric::gauge(
+            "swarm_tasks",
+            "Number of tasks by state, including tasks retained for their logs.",
+        )
+        .with_labels(["state"], tasks),
+        Metric::gauge(
+            "swarm_service_updates",
+            "Number of services by the state of their last update.",
+        )
+        .with_labels(["state"], updates),
+        Metric::gauge("swarm_store_objects", "Number of objects in the store by kind.")
             .with_labels(["kind"], objects),
     ]
 }
@@ -54,29 +60,32 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
     vec![
         Metric::gauge(
             "swarm_service_replicas_desired",
-            "Tasks that a service is to have. Jobs are left out.",
+            "Desired number of tasks per service, excluding jobs.",
         )
         .with_labels(["service"], desired),
-        Metric::gauge("swarm_service_replicas_running", "Tasks of it that run.")
+        Metric::gauge("swarm_service_replicas_running", "Number of running tasks per service.")
             .with_labels(["service"], running),
         Metric::gauge(
             "swarm_service_cpus",
-            "CPUs that its tasks keep busy. Only the leader knows.",
+            "CPU usage of the service's tasks in cores. Exported by the leader only.",
         )
         .with_labels(
             ["service"],
             usage_samples(|usage| usage.nano_cpus as f64 / NANO_CPUS_PER_CPU),
         ),
-        Metric::gauge("swarm_service_memory_bytes", "Memory of its tasks. Only the leader knows.")
-            .with_labels(["service"], usage_samples(|usage| usage.memory_bytes as f64)),
+        Metric::gauge(
+            "swarm_service_memory_bytes",
+            "Memory usage of the service's tasks in bytes. Exported by the leader only.",
+        )
+        .with_labels(["service"], usage_samples(|usage| usage.memory_bytes as f64)),
         Metric::gauge(
             "swarm_service_received_bytes_per_second",
-            "What its tasks receive. Only the leader knows.",
+            "Network receive rate of the service's tasks. Exported by the leader only.",
         )
         .with_labels(["service"], usage_samples(|usage| usage.rx_rate as f64)),
         Metric::gauge(
             "swarm_service_sent_bytes_per_second",
-            "What its tasks send. Only the leader knows.",
+            "Network transmit rate of the service's tasks. Exported by the leader only.",
         )
         .with_labels(["service"], usage_samples(|usage| usage.tx_rate as f64)),
     ]
@@ -101,18 +110,27 @@ fn quota_metrics(quotas: &[StackQuotaStatus]) -> Vec<Metric> {
 fn raft_metrics(stats: &Metrics) -> Vec<Metric> {
     let (raft, replica) = (&stats.raft, &stats.raft.replica);
     vec![
-        Metric::gauge("swarm_raft_leader", "Whether this manager leads.")
+        Metric::gauge("swarm_raft_leader", "Whether this manager is the Raft leader.")
             .with_value(f64::from(u8::from(raft.is_leader))),
-        Metric::gauge("swarm_raft_term", "The term that this manager is in.")
+        Metric::gauge("swarm_raft_term", "Current Raft term of this manager.")
             .with_value(replica.term as f64),
-        Metric::gauge("swarm_raft_applied_index", "The last entry that this manager has applied.")
-            .with_value(replica.applied as f64),
-        Metric::gauge("swarm_raft_members", "Managers.").with_value(raft.members as f64),
-        Metric::gauge("swarm_raft_members_reachable", "Those that answer. Only the leader knows.")
-            .with_optional_value(raft.reachable.map(|reachable| reachable as f64)),
-        Metric::gauge("swarm_raft_log_bytes", "Entries in this manager's log.")
+        Metric::gauge(
+            "swarm_raft_applied_index",
+            "Index of the last log entry applied by this manager.",
+        )
+        .with_value(replica.applied as f64),
+        Metric::gauge("swarm_raft_members", "Number of managers.").with_value(raft.members as f64),
+        Metric::gauge(
+            "swarm_raft_members_reachable",
+            "Number of reachable managers. Exported by the leader only.",
+        )
+        .with_optional_value(raft.reachable.map(|reachable| reachable as f64)),
+        Metric::gauge("swarm_raft_log_bytes", "Size of this manager's Raft log in bytes.")
             .with_value(replica.log_bytes as f64),
-        Metric::gauge("swarm_raft_snapshot_bytes", "This manager's snapshot.")
-            .with_value(replica.snapshot_bytes as f64),
+        Metric::gauge(
+            "swarm_raft_snapshot_bytes",
+            "Size of this manager's Raft snapshot in bytes.",
+        )
+        .with_value(replica.snapshot_bytes as f64),
     ]
 }

@@ -1,4 +1,4 @@
-//! Counts what the engine does with containers, from the daemon's start on.
+//! Counters for container events since the daemon started.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use swarm_engine::{ContainerAction, Engine};
 use tokio::sync::broadcast::error::RecvError;
 
-/// Numbers of events by Docker's words for them. Clones share them.
+/// Event counts keyed by Docker event action. Clones share the counters.
 #[derive(Clone, Default)]
 pub struct EventCounts(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl EventCounts {
-    /// Counts until dropped. Events that come too fast are lost.
+    /// Counts engine events until the future is dropped. Events are skipped if the receiver lags.
     pub async fn run(self, engine: Engine) {
         let mut events = engine.events();
         drop(engine);
@@ -25,7 +25,7 @@ impl EventCounts {
         }
     }
 
-    /// The numbers of now.
+    /// Returns the current counts.
     pub fn snapshot(&self) -> BTreeMap<&'static str, u64> {
         self.0.lock().clone()
     }

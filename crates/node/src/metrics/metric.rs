@@ -1,4 +1,4 @@
-//! A metric and its samples, as plain data, and how they are written in the format of OpenMetrics.
+//! Metric representation and OpenMetrics text encoding.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-/// Ends the names of counters.
+/// Name suffix of counters.
 const COUNTER_SUFFIX: &str = "_total";
 
-/// Names and values.
+/// Label names and values.
 type Labels = Vec<(&'static str, String)>;
 
-/// A metric with all its samples.
+/// A metric family and its samples.
 #[derive(Debug)]
 pub struct Metric {
     name: &'static str,
@@ -24,23 +24,23 @@ pub struct Metric {
 }
 
 impl Metric {
-    /// A number that goes up and down.
+    /// Creates a gauge without samples.
     pub fn gauge(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricType::Gauge, samples: Vec::new() }
     }
 
-    /// A number that only grows. Its name ends with `_total`.
+    /// Creates a counter without samples. `name` must end in `_total`.
     pub fn counter(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricType::Counter, samples: Vec::new() }
     }
 
-    /// Adds the only sample.
+    /// Adds an unlabeled sample.
     pub fn with_value(mut self, value: f64) -> Self {
         self.samples.push((Vec::new(), value));
         self
     }
 
-    /// The same, if the value is known.
+    /// Adds an unlabeled sample if `value` is `Some`.
     pub fn with_optional_value(self, value: Option<f64>) -> Self {
         match value {
             Some(value) => self.with_value(value),
@@ -48,7 +48,7 @@ impl Metric {
         }
     }
 
-    /// Adds a sample for each combination of labels.
+    /// Adds one sample for each set of label values.
     pub fn with_labels<const N: usize, V: ToString>(
         mut self,
         names: [&'static str; N],
@@ -61,7 +61,7 @@ impl Metric {
         self
     }
 
-    /// As queries have it.
+    /// Returns the metric name as used in queries.
     #[cfg(test)]
     pub fn name(&self) -> &'static str {
         self.name
@@ -88,7 +88,7 @@ impl Metric {
     }
 }
 
-/// All metrics of a moment.
+/// Metrics collected for one scrape.
 #[derive(Debug)]
 struct MetricSet(Vec<Metric>);
 
@@ -98,7 +98,7 @@ impl Collector for MetricSet {
     }
 }
 
-/// The text that is served.
+/// Encodes `metrics` in the OpenMetrics text format.
 pub fn encode_text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
     let (mut registry, mut output) = (Registry::default(), String::new());
     registry.register_collector(Box::new(MetricSet(metrics)));
@@ -113,15 +113,14 @@ mod tests {
     #[test]
     fn encodes_help_type_and_labels() {
         let metrics = vec![
-            Metric::gauge("x_bytes", "What x takes.").with_value(2.5),
-            Metric::counter("y_total", "How often y came.")
-                .with_labels(["of"], [(["a\"b\nc\\"], 7.0)]),
-            Metric::gauge("z", "Nobody knows.").with_optional_value(None),
+            Metric::gauge("x_bytes", "Size of x.").with_value(2.5),
+            Metric::counter("y_total", "Count of y.").with_labels(["of"], [(["a\"b\nc\\"], 7.0)]),
+            Metric::gauge("z", "Unavailable value.").with_optional_value(None),
         ];
-        let expected = "# HELP x_bytes What x takes.\n# TYPE x_bytes gauge\nx_bytes 2.5\n\
-                        # HELP y How often y came.\n# TYPE y counter\n\
+        let expected = "# HELP x_bytes Size of x.\n# TYPE x_bytes gauge\nx_bytes 2.5\n\
+                        # HELP y Count of y.\n# TYPE y counter\n\
                         y_total{of=\"a\\\"b\\nc\\\\\"} 7.0\n\
-                        # HELP z Nobody knows.\n# TYPE z gauge\n# EOF\n";
+                        # HELP z Unavailable value.\n# TYPE z gauge\n# EOF\n";
         assert_eq!(encode_text(metrics).unwrap(), expected);
     }
 }

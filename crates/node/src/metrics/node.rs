@@ -1,4 +1,4 @@
-//! What each node tells of itself.
+//! Node metrics, exported by every node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,18 +11,18 @@ use tonic::Code;
 use super::metric::Metric;
 use crate::server::rpc_metrics::RpcStats;
 
-/// The numbers of one moment.
+/// Snapshot of the node's metric values.
 #[derive(Default)]
 pub struct NodeMetrics {
     pub hostname: String,
-    /// Empty while the node is in no cluster.
+    /// Empty if the node is not in a cluster.
     pub node_id: String,
     pub role: NodeRole,
     pub has_session: bool,
     pub cpus: usize,
     pub usage: HostUsage,
     pub process: ProcessUsage,
-    /// Containers by Docker's word for their state.
+    /// Container counts keyed by Docker state name.
     pub containers: BTreeMap<&'static str, u64>,
     pub events: BTreeMap<&'static str, u64>,
     pub images: usize,
@@ -30,36 +30,37 @@ pub struct NodeMetrics {
     pub calls: Vec<(&'static str, Code, RpcStats)>,
     /// Exceeded budgets by class of caller and resource.
     pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
-    /// None while the node is in no cluster.
+    /// `None` if the node is not in a cluster.
     pub networks: Option<NetworkMetrics>,
 }
 
-/// What the node has of the cluster's networks.
+/// Metrics for the cluster networks on this node.
 #[derive(Default)]
 pub struct NetworkMetrics {
     pub count: usize,
     pub dns_queries: Option<u64>,
-    /// Tunnels to other nodes, and those of them that are open.
+    /// Number of tunnels to other nodes, both open and idle.
     pub tunnels: usize,
     pub open_tunnels: usize,
-    /// Frames that were dropped, by reason.
+    /// Dropped frame counts by reason.
     pub dropped: BTreeMap<String, u64>,
 }
 
-/// What the daemon itself uses.
+/// Resource usage of the daemon process.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessUsage {
     pub cpu: Duration,
     pub memory: u64,
 }
 
-/// The kernel counts CPU time in hundredths of a second.
+/// Length of a kernel clock tick in milliseconds.
 const TICK_MS: u64 = 10;
-/// Places of the time for the process and for the kernel in `/proc/PID/stat`, after the name in brackets (proc_pid_stat(5)).
+/// Indexes of `utime` and `stime` in `/proc/PID/stat`, counted from the field after the parenthesized command name
+/// (proc_pid_stat(5)).
 const CPU_TIME_FIELDS: [usize; 2] = [11, 12];
 
 impl ProcessUsage {
-    /// Of this process. Blocks.
+    /// Reads the usage of the current process. Performs blocking I/O.
     pub fn read() -> Self {
         let read_file = |path| std::fs::read_to_string(path).unwrap_or_default();
         Self::parse(&read_file("/proc/self/stat"), &read_file("/proc/self/status"))
@@ -80,7 +81,7 @@ impl ProcessUsage {
 }
 
 impl NodeMetrics {
-    /// All of them, also those that are unknown at the moment.
+    /// Returns all node metrics, including metrics that currently have no samples.
     pub fn metrics(&self) -> Vec<Metric> {
         let mut metrics = self.host_metrics();
         metrics.extend(self.engine_metrics());
@@ -94,31 +95,44 @@ impl NodeMetrics {
         let (hostname, version) = (self.hostname.as_str(), env!("CARGO_PKG_VERSION"));
         let labels = [self.node_id.as_str(), hostname, role(self.role), version];
         vec![
-            Metric::gauge("swarm_node_info", "The node that is asked. Always 1.")
+            Metric::gauge("swarm_node_info", "Node information. The value is always 1.")
                 .with_labels(["node_id", "hostname", "role", "version"], [(labels, 1.0)]),
-            Metric::gauge("swarm_node_session", "Whether a manager hears this node's heartbeats.")
-                .with_value(f64::from(u8::from(self.has_session))),
-            Metric::gauge("swarm_node_cpus", "CPUs of the node.").with_value(self.cpus as f64),
-            Metric::counter("swarm_node_cpu_seconds_total", "Time that the CPUs were busy.")
+            Metric::gauge(
+                "swarm_node_session",
+                "Whether the node has an active session with a manager.",
+            )
+            .with_value(f64::from(u8::from(self.has_session))),
+            Metric::gauge("swarm_node_cpus", "Number of CPUs on the node.")
+                .with_value(self.cpus as f64),
+            Metric::counter("swarm_node_cpu_seconds_total", "Total non-idle CPU time in seconds.")
                 .with_value(usage.cpu.as_secs_f64()),
-            Metric::gauge("swarm_node_memory_size_bytes", "Memory of the node.")
+            Metric::gauge("swarm_node_memory_size_bytes", "Total memory of the node in bytes.")
                 .with_value(usage.memory_total as f64),
             Metric::gauge(
                 "swarm_node_memory_used_bytes",
-                "Memory in use that the kernel cannot take back at will.",
+                "Non-reclaimable memory in use, in bytes.",
             )
             .with_value(usage.memory as f64),
-            Metric::gauge("swarm_node_disk_size_bytes", "Size of the disk with containers.")
-                .with_value(usage.disk_total as f64),
-            Metric::gauge("swarm_node_disk_used_bytes", "What of that disk is in use.")
-                .with_value(usage.disk as f64),
-            Metric::counter("swarm_node_received_bytes_total", "Bytes from other hosts.")
-                .with_value(usage.received as f64),
-            Metric::counter("swarm_node_sent_bytes_total", "Bytes to other hosts.")
+            Metric::gauge(
+                "swarm_node_disk_size_bytes",
+                "Size of the container filesystem in bytes.",
+            )
+            .with_value(usage.disk_total as f64),
+            Metric::gauge(
+                "swarm_node_disk_used_bytes",
+                "Used space on the container filesystem in bytes.",
+            )
+            .with_value(usage.disk as f64),
+            Metric::counter(
+                "swarm_node_received_bytes_total",
+                "Total bytes received from other hosts.",
+            )
+            .with_value(usage.received as f64),
+            Metric::counter("swarm_node_sent_bytes_total", "Total bytes sent to other hosts.")
                 .with_value(usage.sent as f64),
-            Metric::counter("process_cpu_seconds_total", "CPU time of swarmd.")
+            Metric::counter("process_cpu_seconds_total", "Total CPU time of swarmd in seconds.")
                 .with_value(process.cpu.as_secs_f64()),
-            Metric::gauge("process_resident_memory_bytes", "Memory of swarmd.")
+            Metric::gauge("process_resident_memory_bytes", "Resident memory of swarmd in bytes.")
                 .with_value(process.memory as f64),
         ]
     }
@@ -126,12 +140,16 @@ impl NodeMetrics {
     fn engine_metrics(&self) -> Vec<Metric> {
         let to_sample = |(label, count): (&&'static str, &u64)| ([*label], *count as f64);
         vec![
-            Metric::gauge("swarm_standalone", "Containers of the node by state.")
+            Metric::gauge("swarm_standalone", "Number of containers on the node by state.")
                 .with_labels(["state"], self.containers.iter().map(to_sample)),
-            Metric::counter("swarm_container_events_total", "What became of containers.")
-                .with_labels(["event"], self.events.iter().map(to_sample)),
-            Metric::gauge("swarm_images", "Images of the node.").with_value(self.images as f64),
-            Metric::gauge("swarm_image_bytes", "Their layers, each counted once.")
+            Metric::counter(
+                "swarm_container_events_total",
+                "Total number of container events by type.",
+            )
+            .with_labels(["event"], self.events.iter().map(to_sample)),
+            Metric::gauge("swarm_images", "Number of images on the node.")
+                .with_value(self.images as f64),
+            Metric::gauge("swarm_image_bytes", "Total size of unique image layers in bytes.")
                 .with_value(self.image_bytes as f64),
         ]
     }
@@ -144,16 +162,22 @@ impl NodeMetrics {
         });
         let dropped = stats.into_iter().flat_map(|networks| &networks.dropped);
         vec![
-            Metric::gauge("swarm_node_networks", "Networks of the cluster that the node is in.")
-                .with_optional_value(stats.map(|networks| networks.count as f64)),
-            Metric::counter("swarm_dns_questions_total", "Questions of tasks for names.")
+            Metric::gauge(
+                "swarm_node_networks",
+                "Number of cluster networks that the node is attached to.",
+            )
+            .with_optional_value(stats.map(|networks| networks.count as f64)),
+            Metric::counter("swarm_dns_questions_total", "Total number of DNS queries from tasks.")
                 .with_optional_value(
                     stats.and_then(|networks| networks.dns_queries).map(|count| count as f64),
                 ),
-            Metric::gauge("swarm_tunnels", "Encrypted ways to other nodes by state.")
+            Metric::gauge("swarm_tunnels", "Number of WireGuard tunnels to other nodes by state.")
                 .with_labels(["state"], tunnels),
-            Metric::counter("swarm_tunnel_dropped_frames_total", "Frames of them that were lost.")
-                .with_labels(["reason"], dropped.map(|(reason, count)| ([reason], *count as f64))),
+            Metric::counter(
+                "swarm_tunnel_dropped_frames_total",
+                "Total number of dropped tunnel frames by reason.",
+            )
+            .with_labels(["reason"], dropped.map(|(reason, count)| ([reason], *count as f64))),
         ]
     }
 
@@ -176,15 +200,18 @@ impl NodeMetrics {
         vec![
             Metric::counter("swarm_budget_exceeded_total", "Times a caller exceeded its budget.")
                 .with_labels(["caller", "resource"], rejections),
-            Metric::counter("swarm_rpc_requests_total", "Calls that the node was asked.")
+            Metric::counter("swarm_rpc_requests_total", "Total number of RPC requests received.")
                 .with_labels(["service", "method", "code"], counts),
-            Metric::counter("swarm_rpc_seconds_total", "Time until their answers began.")
-                .with_labels(["service", "method"], latency),
+            Metric::counter(
+                "swarm_rpc_seconds_total",
+                "Total time until response headers were sent, in seconds.",
+            )
+            .with_labels(["service", "method"], latency),
         ]
     }
 }
 
-/// `/swarm.v1.Control/GetNode` as `Control` and `GetNode`.
+/// Splits an RPC path such as `/swarm.v1.Control/GetNode` into `Control` and `GetNode`.
 fn split_rpc_path(path: &str) -> (&str, &str) {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     (service.rsplit('.').next().unwrap_or(service), method)

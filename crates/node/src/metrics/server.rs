@@ -1,5 +1,7 @@
-//! Where the numbers are served, and to whom. On a loopback address everybody on the host may ask, without TLS, unless there is
-//! a token. On others a client proves itself: by its certificate, as for Docker's API, or by the token.
+//! HTTP server for the metrics endpoint.
+//!
+//! On a loopback address, the endpoint uses plain HTTP and requires authentication only if a token is configured. On any
+//! other address, it uses TLS and requires either a client certificate, like the Docker API, or the token.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -29,35 +31,35 @@ use tokio::time::{sleep, timeout};
 use super::Exporter;
 use crate::host::Host;
 
-/// As OpenMetrics wants it.
+/// Content type required by the OpenMetrics specification.
 const OPENMETRICS_CONTENT_TYPE: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 const METRICS_PATH: &str = "/metrics";
-/// Connections at a time: a few collectors, each with one.
+/// Maximum number of concurrent connections. Each scraper needs only one.
 const MAX_CONNECTIONS: usize = 64;
-/// As many of them may come from one address. Whoever has yet to show who he is makes room for others.
+/// Maximum number of connections from one address. Unauthenticated connections are evicted to admit new ones.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
-/// A connection ends after this time, whatever it does. Collectors open another one.
+/// Connections are closed after this duration regardless of activity. Scrapers reconnect.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(120);
-/// A client proves who it is, and sends its request, within this time.
+/// Timeout for the TLS handshake and for reading request headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most memory for the head of a request.
+/// Maximum size of the request headers in bytes.
 const MAX_HEADER_SIZE: usize = 16 << 10;
-/// After an error of accept (out of descriptors) the next try waits.
+/// Delay before retrying a failed `accept`, for example after running out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A shorter token could be guessed.
+/// Minimum token length, to prevent guessing.
 const MIN_TOKEN_LEN: usize = 16;
 
-/// An open port.
+/// A bound metrics listener.
 pub struct MetricsServer {
     listener: TcpListener,
     auth: Arc<Authenticator>,
-    /// None while the node is in no cluster.
+    /// `None` if the node is not in a cluster.
     tls: watch::Receiver<Option<ApiTls>>,
     budgets: Budgets,
 }
 
-/// Decides who may ask.
+/// Authenticates scrape requests.
 struct Authenticator {
     is_loopback: bool,
     token_file: Option<PathBuf>,
@@ -65,12 +67,13 @@ struct Authenticator {
 }
 
 impl MetricsServer {
-    /// Listens, if the token can be read.
+    /// Validates the token file, if configured, and binds to `address`.
     pub async fn bind(host: &Host, address: SocketAddr) -> Result<Self> {
         let token_file = host.args.metrics_token_file.clone();
         if let Some(file) = &token_file {
             let token = read_token(file).await;
-            let token = token.with_context(|| format!("read the token in {}", file.display()))?;
+            let token =
+                token.with_context(|| format!("failed to read token from {}", file.display()))?;
             ensure!(
                 token.len() >= MIN_TOKEN_LEN,
                 "the token in {} is shorter than {MIN_TOKEN_LEN} characters",
@@ -84,7 +87,7 @@ impl MetricsServer {
         Ok(Self { listener, auth: Arc::new(auth), tls, budgets })
     }
 
-    /// Answers until dropped.
+    /// Serves requests until the future is dropped.
     pub async fn serve(self, exporter: Exporter) {
         let exporter = Arc::new(exporter);
         let limit =
@@ -93,7 +96,7 @@ impl MetricsServer {
             let (tcp, remote) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "could not accept a connection for metrics");
+                    tracing::warn!(%error, "failed to accept metrics connection");
                     sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
@@ -106,7 +109,7 @@ impl MetricsServer {
                 let is_busy = permit.activity.busy();
                 let connection =
                     account.run(handshake(tcp, tls, exporter, auth, account.clone(), is_busy));
-                // Who takes longer is cut off.
+                // Close connections that exceed the maximum age.
                 let connection = timeout(MAX_CONNECTION_AGE, connection);
                 let _ = permit.activity.evicted.run_until_cancelled(connection).await;
             });
@@ -125,20 +128,20 @@ async fn handshake(
     if auth.is_loopback {
         return serve_connection(tcp, String::new(), exporter, auth, account, is_busy).await;
     }
-    // Without a certificate of its own, the node cannot say who it is.
+    // TLS requires the node certificate, so drop the connection if there is none.
     let Some(tls) = tls.map(|tls| tls.with_optional_client_auth()) else { return };
     match timeout(REQUEST_TIMEOUT, ClientConnection::accept(&tls, tcp)).await {
         Ok(Ok(connection)) => {
             let digest = connection.digest().to_owned();
             serve_connection(connection, digest, exporter, auth, account, is_busy).await;
         }
-        Ok(Err(error)) => tracing::debug!(%error, "refused a client that asked for metrics"),
+        Ok(Err(error)) => tracing::debug!(%error, "rejected metrics client"),
         Err(_) => {}
     }
 }
 
-/// Answers on a connection whose client has shown the certificate with this digest, or none. `is_busy` is set while somebody is
-/// answered who may ask.
+/// Serves HTTP requests on `stream`. `digest` identifies the client certificate and is empty if there is none. `is_busy`
+/// is set while an authorized request is being handled.
 async fn serve_connection<S>(
     stream: S,
     digest: String,
@@ -179,7 +182,7 @@ async fn serve_connection<S>(
         .max_buf_size(MAX_HEADER_SIZE)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = connection.await {
-        tracing::debug!(%error, "a connection for metrics ended early");
+        tracing::debug!(%error, "metrics connection closed with an error");
     }
 }
 
@@ -203,27 +206,34 @@ fn error_response(status: StatusCode, message: &str) -> Response<String> {
 impl Authenticator {
     async fn authorize(&self, request: &Parts, digest: &str) -> Result<(), Response<String>> {
         if request.uri.path() != METRICS_PATH {
-            return Err(error_response(StatusCode::NOT_FOUND, "metrics are at /metrics"));
+            return Err(error_response(
+                StatusCode::NOT_FOUND,
+                "not found: metrics are served at /metrics",
+            ));
         }
         if request.method != Method::GET {
-            return Err(error_response(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered"));
+            return Err(error_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method not allowed: expected GET",
+            ));
         }
         let is_open = self.is_loopback && self.token_file.is_none();
         if is_open || self.is_allowed_client(digest) || self.has_token(request).await {
             return Ok(());
         }
-        let message = "show the certificate of a client of the cluster, or the node's token";
+        let message = "authentication required: provide a cluster client certificate or the node's \
+             metrics token";
         let mut response = error_response(StatusCode::UNAUTHORIZED, message);
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         Err(response)
     }
 
-    /// Whether the client is still on the managers' list.
+    /// Returns whether the certificate is on the managers' current client allow list.
     fn is_allowed_client(&self, digest: &str) -> bool {
         !digest.is_empty() && self.session.borrow().client(|c| c.digest == digest).is_some()
     }
 
-    /// The file is read each time, so that a token can be replaced.
+    /// Validates the bearer token. The token file is read on each request to support rotation.
     async fn has_token(&self, request: &Parts) -> bool {
         let Some(file) = &self.token_file else { return false };
         let presented = request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
@@ -238,7 +248,7 @@ impl Authenticator {
             }
             Err(error) => {
                 let file = file.display();
-                tracing::warn!(%error, %file, "could not read the token for metrics");
+                tracing::warn!(%error, %file, "failed to read metrics token");
                 false
             }
         }
@@ -269,7 +279,7 @@ mod tests {
         let session = watch::channel(SessionState::default()).1;
         let auth = Authenticator { is_loopback: true, token_file: Some(file.clone()), session };
         let scrape = async |token| status(&auth, Method::GET, METRICS_PATH, token).await;
-        assert_eq!(scrape(Some("a-token-of-some-length")).await, 401, "there is no file");
+        assert_eq!(scrape(Some("a-token-of-some-length")).await, 401, "token file does not exist");
         std::fs::write(&file, "a-token-of-some-length\n").unwrap();
         assert_eq!(scrape(Some("a-token-of-some-length")).await, 200);
         assert_eq!(scrape(Some("another-token-as-long.")).await, 401);

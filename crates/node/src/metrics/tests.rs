@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 
-/// The names of all metrics, as queries have them.
+/// Returns the names of all exported metrics as used in queries.
 fn exported_names() -> BTreeSet<String> {
     let mut metrics = NodeMetrics::default().metrics();
     metrics.extend(cluster::metrics(&Metrics::default()));
@@ -20,7 +20,7 @@ fn is_metric(token: &&str) -> bool {
     token.starts_with("swarm_") || token.starts_with("process_")
 }
 
-/// Words of a text that look like names of metrics.
+/// Extracts the tokens in `text` that have a metric name prefix.
 fn extract_names(text: &str) -> BTreeSet<String> {
     let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     tokens.filter(is_metric).map(str::to_owned).collect()

@@ -1,5 +1,4 @@
-//! `--force-new-cluster`: the manager that holds the last of the state becomes the only one, as the
-//! node that it is and with everything it knows.
+//! `--force-new-cluster`: turns a surviving manager into the only manager, preserving its node ID and all of its state.
 
 use std::fs;
 use std::io;
@@ -15,28 +14,29 @@ use crate::address::{self, interfaces};
 use crate::state::settings::Settings;
 use crate::state::{StateDir, file};
 
-/// Error on a worker.
-pub const NOT_A_MANAGER: &str =
-    "this node is a worker: only a manager holds the cluster's state, run this on one";
-/// File in the new store's folder, made when the new store, identity and settings are all written.
+/// Error message returned on a worker.
+pub const NOT_A_MANAGER: &str = "this node is a worker: only managers store the cluster state, \
+ so run this command on a \
+     manager";
+/// Marker file in the new store directory, created after the store, identity and settings have been written.
 const READY_MARKER: &str = "ready";
-/// File that tells that the flag has done its work, so that a flag left on a command line does not do it again.
+/// Marker file that prevents a `--force-new-cluster` flag left on the command line from taking effect again.
 const DONE_MARKER: &str = "forced-new-cluster";
 
-/// Addresses that are to change, as given by the user.
+/// Address overrides specified by the user.
 #[derive(Debug, Default, Clone)]
 pub struct AddressOverrides {
     pub listen: Option<String>,
     pub advertise: Option<String>,
 }
 
-/// Does the work of `swarmd --force-new-cluster`, before the daemon continues its membership.
+/// Handles `swarmd --force-new-cluster` before the daemon resumes its membership.
 pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     let done = state.root().join(DONE_MARKER);
     if done.exists() {
         bail!(
-            "this node has already become the only manager of a new cluster: start swarmd without \
-             --force-new-cluster, or remove {} to do it again",
+            "this node has already been forced into a new cluster: start swarmd without \
+             --force-new-cluster, or remove {} to force a new cluster again",
             done.display()
         );
     }
@@ -44,10 +44,10 @@ pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<
     Ok(file::write(state.root(), DONE_MARKER, b"")?)
 }
 
-/// Makes this node the only manager. Nothing else may use the folder meanwhile. Blocks.
+/// Converts this node into the only manager. Requires exclusive access to the state directory and performs blocking I/O.
 pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     let Some(stored) = state.identity()? else {
-        bail!("this node is in no cluster: there is nothing to make a new cluster from");
+        bail!("this node is not part of a cluster: no existing state to create a new cluster from");
     };
     let StoredIdentity::Unlocked(identity) = stored else {
         bail!(
@@ -56,14 +56,14 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         );
     };
     ensure!(identity.role == NodeRole::Manager && state.raft().is_dir(), NOT_A_MANAGER);
-    let settings = state.settings()?.context("the node's settings are missing")?;
+    let settings = state.settings()?.context("node settings are missing")?;
     let settings = with_addresses(settings, addresses)?;
-    let data_keys = state.existing_data_keys()?.context("the keys of its store are missing")?;
+    let data_keys = state.existing_data_keys()?.context("store encryption keys are missing")?;
     let recovered = RecoveredState::from_dir(&state.raft(), &data_keys)?;
     let node_id = identity.node_id.clone();
     ensure!(
         recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(&node_id),
-        "the store here is not that of node {node_id}"
+        "the local store does not belong to node {node_id}"
     );
     let removed: Vec<String> = recovered
         .members
@@ -76,7 +76,7 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         term = recovered.term,
         committed = recovered.committed,
         removed_managers = removed.join(", "),
-        "making a new cluster with this node as its only manager"
+        "forcing a new cluster with this node as the only manager"
     );
     let manager = NewManager {
         node_id,
@@ -92,8 +92,8 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     finish(state)
 }
 
-/// Replaces the old store by the new one, if a new one is ready: also at the start after an interruption. The old one is moved
-/// aside.
+/// Replaces the old store with the new store if the new store is complete, keeping the old store as a backup. Also
+/// called at startup to finish an interrupted replacement.
 pub fn finish(state: &StateDir) -> Result<()> {
     let (raft, staging) = (state.raft(), state.raft().with_extension("new"));
     if !staging.join(READY_MARKER).exists() {
@@ -101,21 +101,21 @@ pub fn finish(state: &StateDir) -> Result<()> {
     }
     if raft.exists() {
         let old = backup_path(&raft, SystemTime::now())?;
-        tracing::info!(path = %old.display(), "moved the former store aside");
+        tracing::info!(path = %old.display(), "moved previous store to a backup directory");
         swarm_disk::rename(&raft, &old)?;
     }
     swarm_disk::rename(&staging, &raft)?;
     remove_file(&raft.join(READY_MARKER))
 }
 
-/// Changes the addresses in `settings`. If the node listens on its advertised address, both change together.
+/// Applies the address overrides to `settings`. If the node listens on its advertised address, both addresses are updated.
 fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Result<Settings> {
     let interfaces = interfaces();
     let old: std::net::SocketAddr =
-        settings.advertise_addr.parse().context("advertised address")?;
+        settings.advertise_addr.parse().context("invalid advertise address")?;
     let mut listen: std::net::SocketAddr = match &addresses.listen {
         Some(text) => address::parse(text, &interfaces)?,
-        None => settings.listen_addr.parse().context("listen address")?,
+        None => settings.listen_addr.parse().context("invalid listen address")?,
     };
     if let Some(text) = &addresses.advertise {
         let listen_port = listen.port();
@@ -188,6 +188,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let error =
             run_at_startup(&StateDir::new(dir.path()), &AddressOverrides::default()).unwrap_err();
-        assert!(error.to_string().contains("this node is in no cluster"), "{error}");
+        assert!(error.to_string().contains("this node is not part of a cluster"), "{error}");
     }
 }

@@ -1,5 +1,4 @@
-//! `swarmd inspect`, which `swarmctl cluster snapshot inspect` runs: what a snapshot holds, without a
-//! daemon and without showing a secret.
+//! `swarmd inspect` (invoked by `swarmctl cluster snapshot inspect`): summarizes a snapshot offline without revealing secrets.
 
 use std::io::{self, Write};
 
@@ -9,7 +8,7 @@ use super::{describe, open_snapshot};
 use crate::args::{Args, InspectArgs};
 use crate::state::StateDir;
 
-/// Reads and checks the whole snapshot before it prints anything.
+/// Reads and validates the entire snapshot, then prints its summary.
 pub fn run(args: &Args, options: &InspectArgs) -> Result<()> {
     let local = StateDir::new(&args.state_dir);
     let file = options.file.display().to_string();

@@ -1,4 +1,4 @@
-//! Asks the person at the terminal for keys and confirmations, or reads them from standard input.
+//! Reads keys and confirmations from the terminal or standard input.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -7,11 +7,13 @@ use anyhow::{Context, Result, bail};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
-/// Reads a key from `file` if one is given, else as a line that is not shown.
+/// Reads a key from `file` if specified, or else from standard input with echo disabled.
 pub fn read_key(label: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
     if let Some(file) = file {
         let text = std::fs::read_to_string(file);
-        return text.map(Zeroizing::new).with_context(|| format!("cannot read {}", file.display()));
+        return text
+            .map(Zeroizing::new)
+            .with_context(|| format!("failed to read {}", file.display()));
     }
     let terminal = io::stdin().is_terminal();
     let line = if terminal {
@@ -21,15 +23,18 @@ pub fn read_key(label: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
         read_line()?
     };
     if line.trim().is_empty() {
-        bail!("the {label} is needed: give it with --key-file or on standard input");
+        bail!("{label} is required: provide it with --key-file or on standard input");
     }
     Ok(line)
 }
 
-/// Asks for confirmation. An error if there is no terminal.
+/// Prompts for confirmation. Fails if standard input is not a terminal.
 pub fn confirm(question: &str) -> Result<bool> {
     if !io::stdin().is_terminal() {
-        bail!("nobody is here to be asked: look at it with --dry-run, then give --yes");
+        bail!(
+            "cannot prompt for confirmation without a terminal: review the plan with --dry-run, \
+             then pass --yes"
+        );
     }
     write!(io::stderr(), "{question} [y/N] ")?;
     Ok(matches!(read_line()?.trim(), "y" | "Y" | "yes"))

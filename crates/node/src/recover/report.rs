@@ -1,4 +1,4 @@
-//! Describes a recovery before it is done: what comes back, and what is known to be lost. Pure.
+//! Formats recovery plans (restored state and known data loss) and snapshot summaries.
 
 use std::fmt::Write;
 use std::time::SystemTime;
@@ -10,7 +10,7 @@ use swarm_manager::backup::recovery::{NewManager, RecoveredState};
 use crate::args::RecoverArgs;
 use crate::state::StateDir;
 
-/// The plan as text.
+/// Formats the recovery plan as text.
 pub fn plan(
     recovered: &RecoveredState,
     manager: &NewManager,
@@ -24,19 +24,19 @@ pub fn plan(
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
     let node = if recovered.contains_node(&manager.node_id) {
         let hostname = recovered.hostname(&manager.node_id);
-        format!("{} ({hostname}), which it was before", manager.node_id)
+        format!("{} ({hostname}), an existing node", manager.node_id)
     } else {
         format!("{} ({}), a new node", manager.node_id, manager.hostname)
     };
     write_field(&mut text, "Manager", &format!("{node}, at {}", manager.addr));
     let demoted = other_managers(recovered, &manager.node_id);
     if !demoted.is_empty() {
-        let hint = "become workers when they come back; promote them again to have more managers";
-        write_field(&mut text, "Others", &format!("{} {hint}", demoted.join(", ")));
+        let hint = "will rejoin as workers; promote them to add managers again";
+        write_field(&mut text, "Demoted", &format!("{} {hint}", demoted.join(", ")));
     }
     let path = local.root().display();
     let target = if local.root().exists() {
-        format!("{path}; what is there is moved aside")
+        format!("{path}; the existing directory will be renamed as a backup")
     } else {
         path.to_string()
     };
@@ -45,7 +45,7 @@ pub fn plan(
 }
 
 fn write_field(text: &mut String, name: &str, value: &str) {
-    // Writing to a string does not fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, " {:<9} {value}", format!("{name}:"));
 }
 
@@ -60,7 +60,7 @@ fn write_state(text: &mut String, recovered: &RecoveredState) {
         write_field(text, "Saved", &format_time(saved_at));
     }
     let counts: Vec<String> = recovered.counts().iter().map(|(k, n)| format!("{n} {k}")).collect();
-    write_field(text, "Holds", &counts.join(", "));
+    write_field(text, "Objects", &counts.join(", "));
 }
 
 fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<String> {
@@ -68,22 +68,22 @@ fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<String> {
     members.map(|m| format!("{} ({})", recovered.hostname(&m.node_id), m.addr)).collect()
 }
 
-/// Describes what is lost, as far as this state can tell.
+/// Describes the data loss that can be determined from the recovered state.
 fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> String {
     if let Some(saved_at) = recovered.saved_at_ns {
         let seconds = (unix_nanos(now).saturating_sub(saved_at) / 1_000_000_000).max(0);
         return format!(
-            "all that was changed after {}, {} ago",
+            "all changes after {}, {} ago",
             format_time(saved_at),
             swarm_api::duration::format(std::time::Duration::from_secs(seconds.unsigned_abs()))
         );
     }
     let (index, committed) = (recovered.index(), recovered.committed.unwrap_or_default());
     let mut text = match index - committed.min(index) {
-        0 => format!("nothing of what this manager knew: all up to index {index} was committed"),
+        0 => format!("none on this manager: all changes up to index {index} were committed"),
         uncertain => format!(
-            "nothing of what this manager knew: the last {uncertain} changes (index {} to {index}) \
-             were not known to be committed here, and are kept",
+            "none on this manager: the last {uncertain} changes (index {} to {index}) were not \
+             confirmed as committed and will be kept",
             committed + 1
         ),
     };
@@ -96,14 +96,14 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
     if !peers.is_empty() {
         let _ = write!(
             text,
-            "; what only {} acknowledged after index {index} is lost",
+            "; changes after index {index} that were acknowledged only by {} are lost",
             peers.join(" and ")
         );
     }
     text
 }
 
-/// A snapshot as text.
+/// Formats a snapshot summary as text.
 pub fn snapshot(recovered: &RecoveredState, file: &str) -> String {
     let mut text = format!("Snapshot of cluster {}\n", recovered.cluster_id());
     write_field(&mut text, "File", file);
@@ -117,7 +117,7 @@ pub fn snapshot(recovered: &RecoveredState, file: &str) -> String {
     text
 }
 
-/// A snapshot as JSON.
+/// Returns a snapshot summary as JSON.
 pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
     let managers: Vec<Value> = recovered
         .members

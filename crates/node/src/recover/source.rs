@@ -1,4 +1,4 @@
-//! What a cluster is recovered from: a snapshot, or the state folder of a manager that does not run.
+//! Recovery sources: a snapshot file or the state directory of a stopped manager.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,11 @@ use crate::args::RecoverArgs;
 use crate::recover::prompt;
 use crate::state::{CLUSTER_DIR, StateDir};
 
-/// Reads the source that is named, with keys from `here`, from a file, or as typed.
+/// Reads the specified source, using keys from `local`, a key file or standard input.
 pub fn read(local: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
     let from = &options.from;
-    let metadata = fs::metadata(from).with_context(|| format!("cannot read {}", from.display()))?;
+    let metadata =
+        fs::metadata(from).with_context(|| format!("failed to read {}", from.display()))?;
     let result = if metadata.is_dir() {
         read_state_dir(local, from, options.key_file.as_deref())
     } else {
@@ -24,7 +25,8 @@ pub fn read(local: &StateDir, options: &RecoverArgs) -> Result<RecoveredState> {
     result.with_context(|| from.display().to_string())
 }
 
-/// A snapshot: with the key that this node remembers, if that is the one, else with one that is given.
+/// Reads a snapshot. Tries the locally stored recovery key first unless `key_file` is specified, and otherwise requires
+/// a key from the user.
 pub fn read_snapshot(
     local: &StateDir,
     file: &Path,
@@ -45,7 +47,8 @@ pub fn read_snapshot(
     Ok(RecoveredState::from_snapshot(file, &key)?)
 }
 
-/// A manager's folder: the daemon's state folder, or the cluster's within it. Only a copy is opened.
+/// Reads a manager's state from the daemon state directory or its cluster subdirectory. Only a temporary copy of the
+/// store is opened.
 fn read_state_dir(
     local: &StateDir,
     from: &Path,
@@ -55,9 +58,9 @@ fn read_state_dir(
     let root = if inner.is_dir() { inner } else { from.to_owned() };
     let source = StateDir::at(root.clone());
     if !source.raft().is_dir() {
-        bail!("it holds no manager's state: give the state folder of a manager, or a snapshot");
+        bail!("no manager state found: specify a manager's state directory or a snapshot");
     }
-    // This node's own folder is locked already.
+    // The local state directory is already locked.
     let parent =
         root.parent().filter(|p| !local.root().parent().is_some_and(|h| is_same_path(p, h)));
     let _lock = parent.map(lock_state_dir).transpose()?;
@@ -66,7 +69,7 @@ fn read_state_dir(
         let key: UnlockKey = text.parse()?;
         source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
-    let data_keys = source.existing_data_keys()?.context("the keys of its store are missing")?;
+    let data_keys = source.existing_data_keys()?.context("store encryption keys are missing")?;
     let copy = TemporaryCopy(sibling_path(local.root(), "reading"));
     let _ = fs::remove_dir_all(&copy.0);
     copy_tree(&source.raft(), &copy.0)?;
@@ -77,7 +80,7 @@ fn is_same_path(a: &Path, b: &Path) -> bool {
     matches!((a.canonicalize(), b.canonicalize()), (Ok(a), Ok(b)) if a == b)
 }
 
-/// A folder that is deleted when this is dropped.
+/// A directory that is deleted on drop.
 struct TemporaryCopy(PathBuf);
 
 impl Drop for TemporaryCopy {

@@ -8,7 +8,7 @@ use swarm_budget::{CALLER_HEADER, Caller, Tier};
 use swarm_ca::Caller as Identity;
 use tonic::codegen::http::Request;
 
-/// Calls that keep a node's session alive.
+/// Path prefix of the RPCs that keep a node's session alive.
 const SESSION_PATH_PREFIX: &str = "/swarm.v1.Dispatcher/";
 
 /// Returns the budget owner for a client certificate. On a read-only port every role is read-only.
@@ -26,7 +26,7 @@ pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionSta
     let Identity::Node { node_id, role, .. } = identity else {
         return Caller::address(Tier::Anonymous, remote.ip());
     };
-    // A demoted manager still has its certificate. Without a session the certificate is all there is.
+    // A demoted manager still has a manager certificate. Without a session, only the certificate can be checked.
     let is_listed = session
         .message
         .as_ref()
@@ -52,7 +52,7 @@ pub fn request_owner<B>(identity: &Identity, peer: Caller, request: &mut Request
     if let Some(caller) = header.and_then(|header| Caller::from_header(&header, node_id)) {
         return Owner::Forwarded(caller);
     }
-    // Users can make a node open streams, for example for logs. Those must not use up the budget of its heartbeats.
+    // Users can cause a node to open streams, for example for logs. These streams must not exhaust the heartbeat budget.
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return Owner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// The owner of a request from node `id` with a header that names a viewer. Only `m1` is a current manager.
+    /// Returns the owner of a request from node `id` with a header that names a viewer. Only `m1` is a current manager.
     fn owner(id: &str, role: Option<NodeRole>, path: &str) -> Owner {
         let mut message = SessionMessage::default();
         message.managers.push(Default::default());

@@ -1,5 +1,7 @@
-//! What `swarmctl` asks from other machines, on the same ports as Docker's clients. Each call has a rule: managers
-//! look at those of their services, and this at those of the node's own.
+//! gRPC server for remote `swarmctl` clients, which share ports with Docker clients.
+//!
+//! Every RPC has an authorization rule. Managers enforce the rules of manager services, and this module enforces the
+//! rules of node services.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -22,28 +24,28 @@ use tower::Service;
 use super::grpc::{self, Http2, Keepalive};
 use super::router::Router;
 
-/// Time between two pings on a connection, and for their answers: lines between users and clusters may be slow.
+/// Keepalive settings, generous enough for slow links between users and the cluster.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
 
-/// An authenticated gRPC connection of a client.
+/// An authenticated client gRPC connection.
 pub struct AcceptedConnection {
     pub stream: ClientConnection,
     pub account: Account,
-    /// Cancelled when the connection loses its permit.
+    /// Canceled when the connection loses its permit.
     pub evicted: CancellationToken,
 }
 
-/// All services of this node, for clients.
+/// Exposes the node's gRPC services to remote clients.
 #[derive(Clone)]
 pub struct ClientService {
     pub router: Router,
-    /// What the managers say.
+    /// Session state, which contains the client allow list.
     pub session: watch::Receiver<SessionState>,
 }
 
 impl ClientService {
-    /// Answers on the connections that are `accepted`, until cancelled.
+    /// Serves the connections received from `accepted` until canceled.
     pub async fn serve(
         self,
         mut accepted: mpsc::Receiver<AcceptedConnection>,
@@ -65,7 +67,7 @@ impl ClientService {
         connections.wait().await;
     }
 
-    /// Refuses what is not for this client, and puts into the request who asks.
+    /// Authorizes the request and adds the caller's identity to its extensions.
     fn authorize(&self, request: &mut Request<Body>) -> Result<(), Status> {
         let revoked = || Status::permission_denied("this client was removed from the swarm");
         let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(revoked)?;
@@ -79,7 +81,7 @@ impl ClientService {
         if !self.router.is_local(path) {
             return Ok(());
         }
-        let unknown = || Status::unimplemented(format!("there is no call {path} here"));
+        let unknown = || Status::unimplemented(format!("unknown method {path}"));
         let result = required_role(path).ok_or_else(unknown)?.check_client(&client, path);
         result.inspect_err(|denial| self.router.audit_denial(request, denial))
     }

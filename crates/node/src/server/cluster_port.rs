@@ -23,15 +23,15 @@ use super::connection::{Admission, ConnectionInfo, LimitedConnection};
 use super::grpc::{self, Http2, Keepalive};
 use super::router::Router;
 
-/// Concurrent handshakes: enough for a cluster whose nodes all reconnect at once.
+/// Maximum number of concurrent handshakes, sized for all nodes of a cluster reconnecting simultaneously.
 const MAX_HANDSHAKES: usize = 512;
-/// Concurrent handshakes from one address.
+/// Maximum number of concurrent handshakes from one address.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
 /// Streams to an unreachable node must fail within seconds.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
 
-/// The state that all connections of the port share.
+/// State shared by all connections on the cluster port.
 pub struct ClusterPort {
     credentials: Credentials,
     /// Routers are not `Sync`; the lock is held only to clone it.
@@ -55,7 +55,7 @@ impl ClusterPort {
         Self { credentials, router: Mutex::new(router), budgets, admission, session, cancel }
     }
 
-    /// Serves connections until cancelled, then waits for them to drain.
+    /// Serves connections until canceled, then waits for them to drain.
     pub async fn serve(self, listener: TcpListener) {
         let (port, connections) = (Arc::new(self), TaskTracker::new());
         let handshakes =
@@ -67,7 +67,7 @@ impl ClusterPort {
                     connections.spawn(port.clone().connect(tcp, remote, permit));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not accept a connection from another node");
+                    tracing::warn!(%error, "failed to accept connection on cluster port");
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
@@ -101,13 +101,13 @@ impl ClusterPort {
         let credentials = self.credentials.clone();
         let account = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
         let handshake = account.run(async move { Connection::accept(&credentials, tcp).await });
-        // A client whose handshake is evicted retries.
+        // The client retries if its handshake is evicted.
         let connection = permit.activity.evicted.run_until_cancelled(handshake).await??;
         let connection = connection
-            .inspect_err(|error| tracing::debug!(%remote, %error, "a TLS handshake failed"));
+            .inspect_err(|error| tracing::debug!(%remote, %error, "TLS handshake failed"));
         let admitted = self.admission.admit(connection.ok()?, remote);
         if admitted.is_none() {
-            tracing::debug!(%remote, "rejected a connection: too many are open");
+            tracing::debug!(%remote, "rejected connection: too many open connections");
         }
         admitted
     }

@@ -1,7 +1,7 @@
-//! Connections on the nodes' port: how many there may be at once, and how long one may stay without a request.
+//! Connection limits and timeouts for the cluster port.
 //!
-//! Everybody who reaches the port gets a connection, because a node that joins has no certificate yet. Limits by origin
-//! keep one host from using up all connections.
+//! Any host can connect, because a joining node has no certificate yet. Per-origin limits prevent a single host from
+//! exhausting the available connections.
 
 use std::any::Any;
 use std::io;
@@ -20,18 +20,18 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::codegen::http::Extensions;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Connections without a certificate: enough for all nodes of a cluster that join or come back at once.
+/// Maximum number of anonymous connections, sized for all nodes of a cluster joining or rejoining simultaneously.
 const MAX_ANONYMOUS: usize = 512;
-/// Connections without a certificate from one address, behind which may be a whole site.
+/// Maximum number of anonymous connections from one address, which may be shared by an entire site.
 const MAX_ANONYMOUS_PER_ADDRESS: usize = 64;
-/// Connections of one node. Those that a manager opens for its users do not count.
+/// Maximum number of connections per node, excluding connections that a manager opens for its users.
 const MAX_PER_NODE: usize = 1024;
-/// A connection without a request ends after this time: nobody connects without a question.
+/// A connection is closed if it sends no request within this timeout.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection without a certificate ends after this time, in which a node gets one.
+/// Maximum lifetime of an anonymous connection, long enough for a node to obtain a certificate.
 const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The limits of a listener. Clones share them.
+/// Connection limits of a listener. Clones share the limits.
 #[derive(Clone)]
 pub struct Admission {
     anonymous: ConnectionLimit<IpAddr>,
@@ -72,7 +72,7 @@ impl Admission {
     }
 }
 
-/// What each request knows of its connection.
+/// Connection metadata attached to each request.
 #[derive(Clone)]
 pub struct ConnectionInfo {
     caller: Caller,
@@ -90,7 +90,7 @@ impl ConnectionInfo {
         self.remote
     }
 
-    /// Returns the token that is cancelled when the connection loses its permit.
+    /// Returns the token that is canceled when the connection loses its permit.
     pub fn evicted(&self) -> &CancellationToken {
         &self.activity.evicted
     }
@@ -101,8 +101,10 @@ impl ConnectionInfo {
         self.permit.lock().take();
     }
 
-    /// Notes a request, and puts into it who asks and from where. A node keeps its connection for the next request; for all
-    /// others the answer's end is noted when what this returns is dropped.
+    /// Records a request and adds the caller and remote address to `extensions`.
+    ///
+    /// Returns `None` for nodes, which keep their connection for later requests. For other callers, returns a guard that
+    /// records the completion of the response on drop.
     pub fn start_request(self, extensions: &mut Extensions) -> Option<RequestGuard> {
         self.activity.mark_busy();
         let remote_addr = Some(self.remote);
@@ -113,7 +115,7 @@ impl ConnectionInfo {
     }
 }
 
-/// A request that is being answered.
+/// Marks a request as in flight until dropped.
 pub struct RequestGuard(Activity);
 
 impl Drop for RequestGuard {
@@ -122,12 +124,12 @@ impl Drop for RequestGuard {
     }
 }
 
-/// Tells when a connection must end.
+/// Tracks the deadlines and eviction of a connection.
 struct Expiry {
     activity: Activity,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// What is left of the lifetime after the time for the first request; `None` if there is no limit.
+    /// Lifetime remaining after the first-request timeout, or `None` if unlimited.
     remaining: Option<Duration>,
 }
 
@@ -139,7 +141,7 @@ impl Expiry {
         Self { activity, evicted, timer, remaining }
     }
 
-    /// Ready once the connection must end.
+    /// Returns `Ready` when the connection must be closed.
     fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.evicted.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
@@ -181,7 +183,7 @@ impl AsyncRead for LimitedConnection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // The server always waits for more to read, so this is the place where a connection can end by itself.
+        // The server always has a pending read, so failing the read closes the connection.
         if self.expiry.poll_expired(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
@@ -213,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// Seconds after which a connection ends.
+    /// Returns the number of seconds until a connection expires, if it does.
     async fn seconds_open(has_requested: bool, lifetime: Option<Duration>) -> Option<u64> {
         let start = Instant::now();
         let activity = Activity::default();

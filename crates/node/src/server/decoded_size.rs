@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 
 const PACKAGE: &str = ".swarm.v1";
-/// The services whose requests can be large. Each method takes one message named `METHODRequest`.
+/// Services with potentially large requests. Each method takes one message named `METHODRequest`.
 const SERVICES: [&str; 7] =
     ["Audit", "Control", "Dispatcher", "Attachments", "Logs", "Usage", "Watch"];
 /// Bytes before each gRPC message: a compression flag and a big-endian length.
@@ -129,7 +129,7 @@ async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
         if let [_, a, b, c, d, ..] = buffer[..]
             && buffer.len() - PREFIX_LEN > u32::from_be_bytes([a, b, c, d]) as usize
         {
-            return Err(Status::invalid_argument("this call takes only one message"));
+            return Err(Status::invalid_argument("expected a single request message"));
         }
     }
     Ok(buffer)
@@ -138,7 +138,8 @@ async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
 /// Reserves the memory for decoding `request` in the budget of `account`, and returns the unchanged request.
 ///
 /// # Errors
-/// If the message is malformed or does not fit in the budget.
+///
+/// Fails if the message is malformed or does not fit in the budget.
 pub async fn reserve(
     account: &Account,
     request: Request<Body>,
@@ -170,7 +171,7 @@ mod tests {
         [&[0][..], &(message.len() as u32).to_be_bytes()[..], message].concat()
     }
 
-    /// Sends an operator's `ChangeServices` request, and returns the body that its handler gets.
+    /// Sends an operator's `BatchUpdateServices` request, and returns the body that its handler receives.
     async fn send(body: Vec<u8>) -> Result<Vec<u8>, Code> {
         let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));

@@ -77,7 +77,7 @@ impl Http2 {
                 result = timeout(DRAIN_TIMEOUT, connection).await.ok();
             }
             if let Some(Err(error)) = result {
-                tracing::debug!(%error, "a gRPC connection failed");
+                tracing::debug!(%error, "gRPC connection failed");
             }
         };
         self.account.run(serving).await;
@@ -113,7 +113,7 @@ struct StreamExecutor(Account);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        // The task ends with its stream or its connection.
+        // The task exits when its stream or connection closes.
         self.0.spawn(stream);
     }
 }
@@ -138,8 +138,9 @@ where
     }
 }
 
-/// Produces `response` and its body in a task of `account`, and relays the frames. Forwarded requests need this: they arrive on
-/// a manager's connection, whose threads also handle heartbeats. The task is aborted when the result is dropped.
+/// Produces `response` and its body in a task of `account`, and relays the frames. Forwarded requests need this because
+/// they arrive on a manager's connection, which shares threads with heartbeats. The task is aborted when the result is
+/// dropped.
 pub async fn relay(
     account: Account,
     response: impl Future<Output = Response<Body>> + Send + 'static,

@@ -1,5 +1,7 @@
-//! Who is at the other end of a Unix socket. A container may find the node's sockets by a path that nobody thought of when it was
-//! made, so its mounts alone do not say what it may do there.
+//! Identifies the peer of a Unix socket connection.
+//!
+//! A container can reach the node's sockets through paths that were not anticipated when it was created, so its mounts
+//! alone cannot determine its access.
 
 use std::os::fd::AsFd;
 
@@ -11,11 +13,11 @@ use swarm_budget::{Caller, Tier};
 use swarm_engine::{ContainerState, Engine};
 use tokio::net::UnixStream;
 
-/// The process that has connected.
+/// The process on the other end of a connection.
 pub struct Peer {
-    /// The id of the container that it belongs to, if it does.
+    /// ID of the container that the process belongs to, if any.
     pub container: Option<String>,
-    /// What it may do on this node. Processes of the host may do everything: the mode of the socket's file has let them in.
+    /// Access level on this node. Host processes have full access because the socket's file mode has already authorized them.
     pub access: DockerSocket,
 }
 
@@ -29,35 +31,35 @@ impl Peer {
     }
 }
 
-/// Finds out who has connected.
+/// Identifies the process that opened `stream`.
 pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     let host = Peer { container: None, access: DockerSocket::Full };
-    // None, or 0, is a process outside of this daemon's PID namespace. Those of its containers are inside.
+    // A missing or zero PID indicates a process outside the daemon's PID namespace. Container processes are always inside it.
     let pid = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0);
     let Some(pid) = pid else { return host };
     match engine.find_by_pid(pid).await {
-        // This is asked after the id was used.
+        // Check for exit after the PID lookup, to detect PID reuse.
         Ok(None) if !has_exited(stream) => host,
         Ok(Some(container)) => Peer { access: access(&container), container: Some(container.id) },
         Ok(None) | Err(_) => Peer { container: None, access: DockerSocket::Off },
     }
 }
 
-/// Whether the process that has connected has ended. Others may have the connection from it, and another one its id, so nothing
-/// that is known by the id holds for them.
+/// Returns whether the connecting process has exited. In that case, another process may have inherited the connection
+/// and the PID may have been reused, so lookups by PID cannot be trusted.
 fn has_exited(stream: impl AsFd) -> bool {
     let process = match getsockopt(&stream, sockopt::PeerPidfd) {
         Ok(process) => process,
-        // Linux before 6.5 does not know.
+        // `SO_PEERPIDFD` requires Linux 6.5.
         Err(Errno::ENOPROTOOPT) => return false,
         Err(_) => return true,
     };
-    // It can be read from its end on.
+    // A pidfd becomes readable when the process exits.
     let mut fds = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
     poll(&mut fds, PollTimeout::ZERO) != Ok(0)
 }
 
-/// Containers that may do everything have no word for it.
+/// Returns the container's socket access level. Containers with full access have no label.
 fn access(container: &ContainerState) -> DockerSocket {
     let label = container.labels().get(docker_socket::LABEL);
     label.map_or(DockerSocket::Full, |label| {
@@ -88,7 +90,7 @@ mod tests {
         let (stream, _) = listener.accept().unwrap();
         assert!(!has_exited(&stream));
         client.kill().unwrap();
-        // It is a zombie until it is waited for.
+        // The process remains a zombie until it is reaped.
         nix::sys::wait::waitid(
             nix::sys::wait::Id::Pid(nix::unistd::Pid::from_raw(client.id().cast_signed())),
             nix::sys::wait::WaitPidFlag::WEXITED | nix::sys::wait::WaitPidFlag::WNOWAIT,

@@ -1,5 +1,5 @@
-//! One service for all that a node answers: a call goes to the node's own services or to the manager, if there is one here.
-//! The manager comes and goes when the node is promoted or demoted; the listeners stay.
+//! Routes each RPC to a node service or to the local manager, if there is one. The manager routes are swapped on
+//! promotion and demotion without restarting the listeners.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -25,34 +25,34 @@ use crate::server::rpc_metrics::{RpcMetrics, normalize_path};
 
 const NODE_CONTROL_PREFIX: &str = "/swarm.v1.NodeControl/";
 
-/// The routes of the manager on this node. Clones share them.
+/// Routes of the local manager. Clones share the routes.
 #[derive(Clone)]
 pub struct ManagerRoutes(Arc<ArcSwap<Target>>);
 
 enum Target {
-    /// The lock is there because routes are not `Sync`; it is held only to clone them.
+    /// Routes are not `Sync`; the lock is held only to clone them.
     Manager(Mutex<Routes>),
     Absent(Status),
 }
 
 impl ManagerRoutes {
-    /// Refuses calls to the manager with `reason`, until there is one.
+    /// Creates routes that reject manager RPCs with `reason` until a manager is set.
     pub fn absent(reason: &str) -> Self {
         let target = Target::Absent(Status::failed_precondition(reason));
         Self(Arc::new(ArcSwap::from_pointee(target)))
     }
 
-    /// From now on, calls to the manager go to `routes`.
+    /// Sends subsequent manager RPCs to `routes`.
     pub fn set(&self, routes: Routes) {
         self.0.store(Arc::new(Target::Manager(Mutex::new(routes))));
     }
 
-    /// From now on, calls to the manager are refused with `reason`.
+    /// Rejects subsequent manager RPCs with `reason`.
     pub fn clear(&self, reason: &str) {
         self.0.store(Arc::new(Target::Absent(Status::failed_precondition(reason))));
     }
 
-    /// As [`Self::clear`], but with a code that tells clients to try again soon.
+    /// Like [`Self::clear`], but returns `Unavailable` so that clients retry.
     pub fn set_unavailable(&self, reason: &str) {
         self.0.store(Arc::new(Target::Absent(Status::unavailable(reason))));
     }
@@ -65,7 +65,7 @@ impl ManagerRoutes {
     }
 }
 
-/// The services of one listener.
+/// Request router for one listener.
 #[derive(Clone)]
 pub struct Router {
     local: Routes,
@@ -78,8 +78,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Sends calls whose path starts with one of `own_prefixes` to `own`, all others to the manager. Must be called on
-    /// the daemon's main runtime.
+    /// Creates a router that sends requests matching one of `local_prefixes` to `local`, and all other requests to the
+    /// manager. Must be called on the daemon's main runtime.
     pub fn new(local: Routes, local_prefixes: &[&'static str], manager: ManagerRoutes) -> Self {
         let (metrics, runtime) = (RpcMetrics::default(), Handle::current());
         Self {
@@ -92,24 +92,24 @@ impl Router {
         }
     }
 
-    /// Has `tally` count all calls.
+    /// Records all requests in `metrics`.
     pub fn with_metrics(self, metrics: RpcMetrics) -> Self {
         Self { metrics, ..self }
     }
 
-    /// Audits the calls to the node's own services. The manager audits its calls itself.
+    /// Enables auditing for node services. The manager audits its RPCs separately.
     pub fn with_audit(self, audit: NodeAudit) -> Self {
         Self { audit: Some(audit), ..self }
     }
 
-    /// Records that a call to one of the node's own services was denied.
+    /// Records a denied request to a node service.
     pub fn audit_denial(&self, request: &mut Request<Body>, denial: &Status) {
         if let Some(audit) = &self.audit {
             audit.deny(request, denial);
         }
     }
 
-    /// Whether the call at `path` is the node's own, and not the manager's.
+    /// Returns whether `path` belongs to a node service rather than to the manager.
     pub fn is_local(&self, path: &str) -> bool {
         self.local_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }

@@ -1,4 +1,4 @@
-//! Counts the calls that this node was asked, by whoever it was, and how long the answers took.
+//! Request counts and latencies for the RPCs that this node receives from all callers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -8,33 +8,33 @@ use parking_lot::Mutex;
 use tonic::Code;
 use tonic::codegen::http::{HeaderMap, Response};
 
-/// The paths of all calls that there are. Others are not counted one by one: anybody may invent them.
+/// Paths of all defined RPCs. Other paths are aggregated because clients could create arbitrarily many.
 static PATHS: LazyLock<BTreeSet<String>> =
     LazyLock::new(|| swarm_api::rpc::all().into_iter().map(|call| call.path).collect());
-/// Stands for all paths that lead nowhere.
+/// Placeholder for all undefined paths.
 const UNKNOWN_PATH: &str = "/unknown/unknown";
-/// Where an answer says how the call ended, if that is known before its first message.
+/// Header that carries the status if the RPC completes before its first response message.
 const STATUS_HEADER: &str = "grpc-status";
 
-/// The calls of one kind that ended alike.
+/// Statistics for the RPCs with the same path and status code.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct RpcStats {
     pub count: u64,
-    /// Until their answers began, all together.
+    /// Total time until the response headers were sent.
     pub latency: Duration,
 }
 
-/// The numbers. Clones share them.
+/// RPC statistics. Clones share the counters.
 #[derive(Clone, Default)]
 pub struct RpcMetrics(Arc<Mutex<BTreeMap<(&'static str, i32), RpcStats>>>);
 
-/// The path of a call as it is counted.
+/// Returns the path under which a request is counted.
 pub fn normalize_path(path: &str) -> &'static str {
     PATHS.get(path).map_or(UNKNOWN_PATH, String::as_str)
 }
 
 impl RpcMetrics {
-    /// Notes an answer that began after this time.
+    /// Records a response that started after `latency`.
     pub fn record<B>(&self, path: &'static str, response: &Response<B>, latency: Duration) {
         let mut counts = self.0.lock();
         let stats = counts.entry((path, code(response.headers()).into())).or_default();
@@ -42,7 +42,7 @@ impl RpcMetrics {
         stats.latency += latency;
     }
 
-    /// All calls with their paths and how they ended.
+    /// Returns the statistics for each path and status code.
     pub fn snapshot(&self) -> Vec<(&'static str, Code, RpcStats)> {
         let counts = self.0.lock();
         counts.iter().map(|((path, code), stats)| (*path, Code::from(*code), *stats)).collect()

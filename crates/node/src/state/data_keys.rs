@@ -1,7 +1,7 @@
-//! The file with the keys that encrypt a manager's store. It holds the epoch of the newest key, then the keys, newest first.
-//! There is more than one while a rotation is under way.
+//! Key file for the manager's encrypted store. It contains the epoch of the newest key, followed by the keys from newest
+//! to oldest. There are multiple keys only during a rotation.
 //!
-//! The file is in the vault: it is wrapped while autolock is on. All calls block.
+//! The file is stored in the vault and is encrypted while autolock is enabled. All functions perform blocking I/O.
 
 use std::io;
 
@@ -12,40 +12,40 @@ use zeroize::Zeroizing;
 
 use crate::state::vault::{Vault, VaultError};
 
-/// Within the cluster folder.
+/// File name within the cluster directory.
 pub const FILE: &str = "store.key";
-/// Length of the epoch before the keys, which is little-endian.
+/// Length of the little-endian epoch that precedes the keys.
 const EPOCH_BYTES: usize = 8;
 
 #[derive(Debug)]
 pub struct DataKeyFile {
-    /// The cluster's epoch that the newest key was made for.
+    /// Cluster epoch for which the newest key was generated.
     pub epoch: u64,
-    /// Newest first.
+    /// Keys from newest to oldest.
     pub keys: DataKeys,
 }
 
 impl DataKeyFile {
-    /// `None` if there is no file yet.
+    /// Reads the key file. Returns `None` if it does not exist.
     pub fn read(vault: &Vault) -> Result<Option<Self>, VaultError> {
         let Some(bytes) = vault.read(FILE)? else { return Ok(None) };
         let parsed = bytes.split_first_chunk::<EPOCH_BYTES>().and_then(|(epoch, keys)| {
             let keys = DataKeys::from_bytes(keys)?;
             Some(Self { epoch: u64::from_le_bytes(*epoch), keys })
         });
-        let message = || format!("{FILE}: {} bytes are no number and keys", bytes.len());
+        let message = || format!("{FILE}: invalid key file of {} bytes", bytes.len());
         parsed.map(Some).ok_or_else(|| VaultError::Corrupt(message()))
     }
 
-    /// Makes the file with a first key.
+    /// Creates the key file with an initial key.
     pub fn create(vault: &Vault) -> Result<Self, VaultError> {
         let file = Self { epoch: 0, keys: (*generate_key()?).into() };
         file.write(vault)?;
         Ok(file)
     }
 
-    /// Returns the key that the store must be encrypted with anew, after adding it to the file if it is new. `None` if the
-    /// only key is of `epoch` or newer.
+    /// Starts or resumes a rotation and returns the key to re-encrypt the store with. A new key is added to the file
+    /// first. Returns `None` if the only key belongs to `epoch` or a later epoch.
     pub fn start_rotation(self, vault: &Vault, epoch: u64) -> Result<Option<DataKey>, VaultError> {
         if self.keys.is_rotating() {
             return Ok(Some(self.keys.current()));
@@ -58,7 +58,7 @@ impl DataKeyFile {
         Ok(Some(new))
     }
 
-    /// Ends a rotation: deletes all keys but the newest.
+    /// Completes a rotation by deleting all keys except the newest.
     pub fn finish_rotation(self, vault: &Vault) -> Result<(), VaultError> {
         if !self.keys.is_rotating() {
             return Ok(());
@@ -78,7 +78,7 @@ impl DataKeyFile {
 fn generate_key() -> Result<DataKey, VaultError> {
     let mut key = DataKey::default();
     rand::fill(key.as_mut_slice())
-        .map_err(|_| io::Error::other("the random source of the system failed"))?;
+        .map_err(|_| io::Error::other("system random number generator failed"))?;
     Ok(key)
 }
 
@@ -100,7 +100,7 @@ mod tests {
         let second = read(&vault).start_rotation(&vault, 4).unwrap().unwrap();
         assert_ne!(second, first);
         assert_eq!(*read(&vault).keys.bytes(), [*second, *first].concat());
-        // Again, also when yet another is wanted: the one begun is finished first.
+        // A rotation in progress is finished first, even if a newer epoch is requested.
         assert_eq!(read(&vault).start_rotation(&vault, 5).unwrap().unwrap(), second);
         read(&vault).finish_rotation(&vault).unwrap();
         assert_eq!(*read(&vault).keys.bytes(), *second);
@@ -114,6 +114,6 @@ mod tests {
         let vault = Vault::new(dir.path(), &dir.path().join("identity"), &[FILE]);
         vault.write(FILE, &[1; 39]).unwrap();
         let error = DataKeyFile::read(&vault).unwrap_err().to_string();
-        assert_eq!(error, "store.key: 39 bytes are no number and keys");
+        assert_eq!(error, "store.key: invalid key file of 39 bytes");
     }
 }

@@ -1,5 +1,5 @@
-//! Small files that only root can read. They are replaced as a whole: a reader finds the old one or the new one, also after a
-//! power cut. All calls block.
+//! Small files that are readable only by root. Writes are atomic and durable: a reader observes either the old or the
+//! new content, even after a power loss. All functions perform blocking I/O.
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-/// Returns `None` if the file does not exist. Errors name the file.
+/// Reads a file. Returns `None` if it does not exist. Errors include the path.
 pub fn read(path: &Path) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
@@ -16,7 +16,7 @@ pub fn read(path: &Path) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
     }
 }
 
-/// Replaces `dir/name`, and makes the folder if it is missing.
+/// Atomically replaces `dir/name`, creating the directory if necessary.
 pub fn write(dir: &Path, name: &str, data: &[u8]) -> io::Result<()> {
     let path = dir.join(name);
     let result =

@@ -1,7 +1,7 @@
-//! The node's addresses and the managers that it knows, in a file of the cluster folder.
+//! Persistent node settings: the node's addresses and the known managers.
 //!
-//! Nobody else knows them, so there is a copy beside the file: whichever of the two is damaged or missing is made anew
-//! from the other one.
+//! The settings cannot be recovered from any other source, so a backup is stored next to the file. If either file is
+//! corrupt or missing, it is restored from the other.
 
 use std::io;
 use std::path::Path;
@@ -14,28 +14,29 @@ use crate::state::file;
 pub const FILE: &str = "node.json";
 pub const BACKUP_FILE: &str = "node.json.copy";
 
-/// Settings that `init` or `join` decided.
+/// Settings determined by `init` or `join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// ADDRESS:PORT to bind.
     pub listen_addr: String,
-    /// ADDRESS:PORT that other nodes are told.
+    /// ADDRESS:PORT advertised to other nodes.
     pub advertise_addr: String,
-    /// Address for the traffic of overlay networks.
+    /// Address for overlay network traffic.
     pub data_path_addr: String,
-    /// UDP port for the traffic of overlay networks, the same in the whole cluster.
+    /// Cluster-wide UDP port for overlay network traffic.
     pub data_path_port: u16,
-    /// ADDRESS:PORT of each manager, as the managers told last.
+    /// ADDRESS:PORT of each manager, as last reported by the managers.
     pub managers: Vec<String>,
-    /// The request that the addresses above were made from.
+    /// Requested addresses from which the addresses above were resolved.
     #[serde(default)]
     pub requested: RequestedAddresses,
-    /// The request of the daemon's command line at its last start.
+    /// Addresses on the daemon's command line at its last start.
     #[serde(default)]
     pub flags: RequestedAddresses,
 }
 
-/// Addresses as a user gives them: IP addresses or names of interfaces, with or without port. Empty ones are to be found.
+/// Addresses as specified by the user: IP addresses or interface names, with an optional port. Empty addresses are
+/// detected automatically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestedAddresses {
     pub listen: String,
@@ -52,7 +53,7 @@ impl RequestedAddresses {
         }
     }
 
-    /// Fills what is empty from `other`.
+    /// Fills empty fields from `other`.
     pub fn or(self, other: &Self) -> Self {
         let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
         Self {
@@ -64,7 +65,7 @@ impl RequestedAddresses {
 }
 
 impl Settings {
-    /// Reads them from `folder`; `None` if there are none.
+    /// Loads the settings from `dir`. Returns `None` if there are none.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
         let load_error = match Self::load_file(&dir.join(FILE)) {
             Ok(Some(settings)) => return Ok(Some(settings)),
@@ -75,10 +76,10 @@ impl Settings {
             (Ok(Some(settings)), load_error) => {
                 let path = dir.join(FILE);
                 let reason =
-                    load_error.map_or_else(|| "it is missing".to_owned(), |e| e.to_string());
+                    load_error.map_or_else(|| "file is missing".to_owned(), |e| e.to_string());
                 tracing::warn!(
                     path = %path.display(), reason,
-                    "restored the node's settings from their copy"
+                    "restored node settings from backup"
                 );
                 settings.save(dir)?;
                 Ok(Some(settings))
@@ -90,7 +91,7 @@ impl Settings {
 
     fn load_file(path: &Path) -> io::Result<Option<Self>> {
         let Some(bytes) = file::read(path)? else { return Ok(None) };
-        let corrupt = |e| io::Error::other(format!("{} is damaged: {e}", path.display()));
+        let corrupt = |e| io::Error::other(format!("{} is corrupt: {e}", path.display()));
         serde_json::from_slice(&bytes).map(Some).map_err(corrupt)
     }
 
@@ -133,6 +134,6 @@ mod tests {
         fs::write(&path, "").unwrap();
         fs::write(dir.path().join(BACKUP_FILE), "").unwrap();
         let error = Settings::load(dir.path()).unwrap_err().to_string();
-        assert!(error.contains("node.json is damaged"), "{error}");
+        assert!(error.contains("node.json is corrupt"), "{error}");
     }
 }

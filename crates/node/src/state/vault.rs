@@ -1,8 +1,10 @@
-//! The secrets on a node's disk. While autolock is on, they are encrypted with keys that only the unlock key opens.
+//! On-disk storage for node secrets. While autolock is enabled, secrets are encrypted with keys that are protected by
+//! the unlock key.
 //!
-//! The unlock key wraps the node's own lock keys, which are in one file. A lock key wraps the secrets, which have a file each.
-//! So a new unlock key takes effect by replacing one file, and a crash at any step leaves every secret readable with the keys in
-//! that file. Each secret's file tells whether it is wrapped. All calls block.
+//! The unlock key wraps the node's lock keys, which are stored in a single file. A lock key wraps the secrets, which are
+//! stored in one file each. A new unlock key therefore takes effect by replacing a single file, and after a crash at any
+//! step every secret is readable with the keys in that file. Each secret file indicates whether it is wrapped. All
+//! functions perform blocking I/O.
 
 use std::fs;
 use std::io;
@@ -16,12 +18,12 @@ use zeroize::Zeroizing;
 use crate::state::file::{read, write};
 
 const LOCK_FILE: &str = "lock.json";
-/// First bytes of a file that is wrapped.
+/// Prefix that identifies a wrapped file.
 const MAGIC: &[u8; 8] = b"swlock\x001";
-/// Binds the wrapped lock keys to their use.
+/// Encryption context that binds the wrapped lock keys to their purpose.
 const LOCK_CONTEXT: &str = "node lock key";
 
-/// Why a secret cannot be read or written.
+/// Error from reading or writing a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
     #[error("this node is locked")]
@@ -36,32 +38,32 @@ pub enum VaultError {
     Identity(#[from] CaError),
 }
 
-/// The file with the lock keys.
+/// Contents of the lock key file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LockFile {
-    /// Version of the cluster's settings that were applied last.
+    /// Version of the last applied cluster settings.
     version: u64,
-    /// The lock keys, wrapped by the unlock key, in hexadecimal. The one in use comes first. Empty if autolock is off.
+    /// Hex-encoded lock keys, wrapped by the unlock key. The current key is first. Empty if autolock is disabled.
     keys: Vec<String>,
-    /// Set while a change is under way: some secrets may not be wrapped by the first key yet.
+    /// Whether a key change is in progress, so that some secrets may not be wrapped by the first key yet.
     rotating: bool,
 }
 
-/// The keys while autolock is on and the node is unlocked.
+/// Keys held in memory while autolock is enabled and the node is unlocked.
 struct Lock {
     unlock: UnlockKey,
-    /// The one in use comes first.
+    /// Lock keys. The current key is first.
     keys: Vec<WrapKey>,
 }
 
 #[derive(Default)]
 struct State {
     lock: Option<Lock>,
-    /// Set while a change is under way or was interrupted.
+    /// Whether a key change is in progress or was interrupted.
     rotating: bool,
 }
 
-/// The secrets of a node's cluster folder.
+/// Secret storage in the node's cluster directory.
 pub struct Vault {
     dir: PathBuf,
     identity: PathBuf,
@@ -70,13 +72,13 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// Keeps `secrets` in `dir` and the node's identity in `identity`.
+    /// Creates a vault that stores `secrets` in `dir` and the node identity in `identity`.
     pub fn new(dir: &Path, identity: &Path, secrets: &'static [&'static str]) -> Self {
         let (dir, identity) = (dir.to_owned(), identity.to_owned());
         Self { dir, identity, secrets, state: Mutex::default() }
     }
 
-    /// Whether any secret cannot be read without the unlock key.
+    /// Returns whether any secret requires the unlock key to be read.
     pub fn is_locked(&self) -> Result<bool, VaultError> {
         match self.check(&[]) {
             Err(VaultError::Locked) if self.state.lock().lock.is_none() => Ok(true),
@@ -85,7 +87,7 @@ impl Vault {
         }
     }
 
-    /// Reads everything with `keys`.
+    /// Verifies that all secrets can be read with `keys`.
     fn check(&self, keys: &[WrapKey]) -> Result<(), VaultError> {
         for name in self.secrets {
             self.open(name, keys)?;
@@ -96,7 +98,7 @@ impl Vault {
         }
     }
 
-    /// Makes the secrets readable, if `key` is the right one.
+    /// Unlocks the secrets. Returns [`VaultError::InvalidKey`] if `key` is incorrect.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), VaultError> {
         let file = self.lock_file()?;
         let keys = self.unwrap_keys(&file, key)?;
@@ -121,10 +123,10 @@ impl Vault {
     }
 
     fn corrupt_error(&self) -> VaultError {
-        VaultError::Corrupt(format!("{} is damaged", self.dir.join(LOCK_FILE).display()))
+        VaultError::Corrupt(format!("{} is corrupt", self.dir.join(LOCK_FILE).display()))
     }
 
-    /// Whether secrets are wrapped when they are written.
+    /// Returns whether secrets are wrapped when written.
     pub fn is_autolock_enabled(&self) -> bool {
         self.state.lock().lock.is_some()
     }
@@ -134,12 +136,12 @@ impl Vault {
         match serde_json::from_slice(&bytes) {
             Ok(file) => Ok(file),
             Err(_) if self.is_locked()? => Err(self.corrupt_error()),
-            // All secrets can be read without the file, and the manager writes it anew with the cluster's settings.
+            // All secrets are readable without the file, and the manager rewrites it from the cluster settings.
             Err(error) => {
                 let path = self.dir.join(LOCK_FILE);
                 tracing::warn!(
                     path = %path.display(), %error,
-                    "ignored a damaged lock file: no secret needs it"
+                    "ignoring corrupt lock file because no secrets are encrypted"
                 );
                 Ok(LockFile::default())
             }
@@ -163,13 +165,13 @@ impl Vault {
         Ok(write(&self.dir, LOCK_FILE, &json)?)
     }
 
-    /// Version of the cluster's settings that were applied last; 0 before the first.
+    /// Returns the version of the last applied cluster settings, or 0 if none were applied.
     pub fn version(&self) -> Result<u64, VaultError> {
         Ok(self.lock_file()?.version)
     }
 
-    /// Wraps all secrets so that `unlock` opens them, or unwraps them if it is `None`, as the cluster's settings of `version`
-    /// ask. All is on disk when it returns. After a failure, the next call finishes the change.
+    /// Applies the autolock setting of cluster settings `version`: wraps all secrets under `unlock`, or unwraps them if
+    /// it is `None`. The change is durable on return. After a failure, the next call completes the change.
     pub fn set_lock(&self, version: u64, unlock: Option<&UnlockKey>) -> Result<(), VaultError> {
         let old: Vec<WrapKey> = self.keys();
         let unchanged = {
@@ -217,18 +219,18 @@ impl Vault {
         self.state.lock().lock.as_ref().map(|l| l.keys.clone()).unwrap_or_default()
     }
 
-    /// The node's identity, without its key if that is locked. `None` if there is no identity.
+    /// Loads the node identity, without its private key if the key is locked. Returns `None` if there is no identity.
     pub fn identity(&self) -> Result<Option<StoredIdentity>, VaultError> {
         Ok(Identity::load_locked(&self.identity, &self.keys())?)
     }
 
     pub fn save_identity(&self, identity: &Identity) -> Result<(), CaError> {
-        // The lock is held meanwhile, so that a change of the lock keys does not miss this file.
+        // Hold the mutex while writing so that a concurrent key change does not miss this file.
         let state = self.state.lock();
         identity.save_locked(&self.identity, state.lock.as_ref().and_then(|l| l.keys.first()))
     }
 
-    /// Reads a secret; `None` if it was never written.
+    /// Reads a secret. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
         self.open(name, &self.keys())
     }
@@ -258,7 +260,7 @@ impl Vault {
         Ok(write(&self.dir, name, &wrapped)?)
     }
 
-    /// Forgets the keys in memory, after all files were deleted.
+    /// Clears the in-memory keys after all files have been deleted.
     pub fn clear_keys(&self) {
         *self.state.lock() = State::default();
     }
@@ -270,7 +272,7 @@ fn to_hex(bytes: &[u8]) -> String {
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-    // Two digits make a byte.
+    // Two hex digits form one byte.
     let byte = |pair: &[u32]| Some((pair.first()? * 16 + pair.get(1)?) as u8);
     digits?.chunks(2).map(byte).collect()
 }

@@ -1,5 +1,5 @@
-//! The spans of a trace, made of what changed. Their ids follow from those of the service and the task: whoever sees a task knows
-//! its trace, and nothing has to travel with it or to be stored.
+//! Builds trace spans from state changes. Trace and span IDs are derived from service and task IDs, so no trace context
+//! needs to be propagated or stored.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,13 +16,13 @@ use swarm_api::{Service, Task, TaskState};
 use swarm_docker_types::task::state;
 use swarm_manager::Change;
 
-/// The trace of a version of a service.
+/// Returns the trace ID for a service version.
 fn trace_id(service_id: &str, version: u64) -> TraceId {
     let halves = [service_id, &format!("{service_id}/{version}")].map(stable_hash);
     TraceId::from(u128::from(halves[0]) << 64 | u128::from(halves[1]))
 }
 
-/// The span of a change, which all others are below.
+/// Returns the ID of the root span for a service change.
 fn change_span_id(service_id: &str, version: u64) -> SpanId {
     SpanId::from(stable_hash(&format!("{service_id}/{version}/change")))
 }
@@ -31,8 +31,8 @@ fn task_span_id(task: &Task) -> SpanId {
     SpanId::from(stable_hash(&task.id))
 }
 
-/// The trace that a task belongs to, and what its span is below. One that replaces a task that ended has a trace of its own:
-/// else those of a service that fails all the time would have no end.
+/// Returns the trace and parent span of a task. A restarted task starts a new trace, because the trace of a
+/// crash-looping service would otherwise grow without bound.
 fn trace_parent(task: &Task) -> (TraceId, SpanId) {
     if task.restart_count == 0 {
         let (service, version) = (&task.service_id, task.spec_version);
@@ -42,7 +42,7 @@ fn trace_parent(task: &Task) -> (TraceId, SpanId) {
     }
 }
 
-/// Where a span is, and when it was.
+/// Identifiers and time range of a span.
 struct SpanParams {
     trace: TraceId,
     span: SpanId,
@@ -83,7 +83,7 @@ fn to_system_time(timestamp: Option<&Timestamp>) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(nanos)
 }
 
-/// The span that a change of the cluster's state ends: a new version of a service, or a task that runs now.
+/// Returns the span completed by a store change: a new service version or a task that reached the running state.
 pub fn from_change(change: &Change) -> Option<SpanData> {
     match change.object::<Service>() {
         Some(service) => service_span(service, change.old()),
@@ -101,7 +101,7 @@ fn service_span(service: &Service, before: Option<&Service>) -> Option<SpanData>
         span: change_span_id(id, version),
         parent: SpanId::INVALID,
         start: to_system_time(service.meta.as_ref().and_then(|meta| meta.updated_at.as_ref())),
-        // It has just been committed.
+        // The change was just committed.
         end: SystemTime::now(),
     };
     let name = if before.is_none() { "service create" } else { "service update" };
@@ -117,7 +117,7 @@ fn image(container: Option<&swarm_api::ContainerSpec>) -> String {
     container.map(|container| container.image.clone()).unwrap_or_default()
 }
 
-/// From its creation until it runs, or ends without having been seen to run.
+/// Returns the span from the creation of a task until it is running, or until it terminates without being reported as running.
 fn task_span(task: &Task, before: &Task) -> Option<SpanData> {
     if before.state() >= TaskState::Running || task.state() < TaskState::Running {
         return None;
@@ -135,7 +135,7 @@ fn task_span(task: &Task, before: &Task) -> Option<SpanData> {
     Some(params.into_span("task".into(), attributes, span_status(task)))
 }
 
-/// The state that a task has left, on the way to running.
+/// Returns the span for a pre-running state that the task has just left.
 pub fn from_status_change(change: &StatusChange) -> Option<SpanData> {
     let StatusChange { previous, current } = change;
     if previous.state() >= TaskState::Running {
@@ -203,7 +203,10 @@ mod tests {
         let service = Service { id: "s1".into(), spec_version: 7, ..Service::default() };
         let root = service_span(&service, None).unwrap();
         assert_eq!((&*root.name, root.parent_span_id), ("service create", SpanId::INVALID));
-        assert!(service_span(&service, Some(&service)).is_none(), "it has the same version");
+        assert!(
+            service_span(&service, Some(&service)).is_none(),
+            "unchanged version should not produce a span"
+        );
         let preparing = task(TaskState::Preparing, 3, 0);
         let running = task(TaskState::Running, 5, 0);
         let parent = task_span(&running, &preparing).unwrap();

@@ -1,4 +1,4 @@
-//! Two hosts in namespaces of this machine, for measurements. They are removed when dropped.
+//! Benchmark fixture with two hosts in local network namespaces, which are removed on drop.
 
 use std::error::Error;
 use std::fs;
@@ -13,7 +13,7 @@ use swarm_overlay_net::{
 
 pub type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Everything that was made for the measurement.
+/// Resources created for a benchmark.
 pub struct Testbed {
     _rfs_guard: RfsGuard,
     dir: tempfile::TempDir,
@@ -23,7 +23,7 @@ pub struct Testbed {
 pub struct Host {
     pub ns: NetNs,
     pub net: NodeNet,
-    /// The directory of its data plane.
+    /// Runtime directory of the host's data plane.
     pub run_dir: PathBuf,
 }
 
@@ -78,8 +78,8 @@ impl Drop for Testbed {
     }
 }
 
-/// The machine's table of the processors on which programs run. A data plane enlarges it, but cannot from a host's namespace.
-/// Put back when dropped.
+/// Guard that enables the system-wide RFS socket flow table and restores it on drop. The data plane normally enables the
+/// table, but cannot do so from a simulated host's namespace.
 struct RfsGuard(Option<String>);
 
 impl RfsGuard {
@@ -87,7 +87,7 @@ impl RfsGuard {
 
     fn enable() -> Self {
         let original = fs::read_to_string(Self::SETTING).ok().filter(|flows| flows.trim() == "0");
-        // Without the table, the networks are a little slower.
+        // The table is optional; without it, networks are slightly slower.
         Self(original.filter(|_| fs::write(Self::SETTING, "32768").is_ok()))
     }
 }
@@ -95,7 +95,7 @@ impl RfsGuard {
 impl Drop for RfsGuard {
     fn drop(&mut self) {
         if let Some(original) = &self.0 {
-            // If this fails, the table keeps its 128 KiB of memory.
+            // On failure, the table remains allocated (128 KiB).
             let _ = fs::write(Self::SETTING, original);
         }
     }
@@ -107,13 +107,13 @@ fn unpin(dir: &Path) {
         if path.is_dir() {
             unpin(&path);
         } else if netns::is_pinned(&path) {
-            // A pin that cannot be removed must not hide the result.
+            // Ignore cleanup errors so that they do not mask the result.
             let _ = netns::delete(&path);
         }
     }
 }
 
-/// A container on the network whose number is `network`.
+/// Creates a container on network number `network`.
 pub async fn container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs> {
     let attachment = Attachment::new(format!("net{network}"), address(network, octet));
     let id = format!("net{network}-{octet}");
@@ -121,7 +121,7 @@ pub async fn container(host: &Host, network: u8, octet: u8) -> BenchResult<NetNs
     Ok(NetNs::open(&sandbox.netns)?)
 }
 
-/// The network on host `number`, with these containers on the other one.
+/// Builds the network table for host `number`, with the `remote` containers on the other host.
 pub fn table(network: u8, number: u8, remote: &[u8]) -> NetworkTable {
     let other = 1 - number;
     let remote_endpoint = |octet: &u8| RemoteEndpoint {

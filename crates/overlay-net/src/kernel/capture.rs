@@ -1,5 +1,5 @@
-//! Captures the packets on all links of a namespace and counts those that contain a mark. It shows whether what is sent in an
-//! encrypted network can be read on the wire.
+//! Captures packets on all links in a namespace and counts the packets that contain a marker. Used to verify that
+//! traffic on an encrypted network is not readable on the wire.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::OwnedFd;
@@ -13,31 +13,31 @@ use nix::sys::socket::{
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
-/// The largest superframe with its Ethernet header, in bytes.
+/// Maximum size of a GSO frame including its Ethernet header, in bytes.
 const MAX_FRAME_SIZE: usize = 65_536 + 18;
-/// Size of the socket's buffer, which has room for a burst that comes while a frame is searched.
+/// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being scanned.
 const RECV_BUFFER_SIZE: usize = 32 << 20;
-/// How often the thread checks whether it is to end, in milliseconds.
+/// Interval at which the capture thread checks the stop flag, in milliseconds.
 const POLL_MS: i64 = 20;
 
-/// A running capture. It ends when dropped.
+/// A running packet capture, stopped on drop.
 #[derive(Debug)]
 pub struct Capture {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<CaptureStats>>,
 }
 
-/// What was captured.
+/// Packet capture counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CaptureStats {
-    /// The number of all frames.
+    /// Total number of frames.
     pub frames: u64,
-    /// The number of frames that contain the mark.
+    /// Number of frames that contain the marker.
     pub marked: u64,
 }
 
 impl Capture {
-    /// Begins to capture in the namespace of the calling thread.
+    /// Starts capturing in the calling thread's namespace.
     pub fn start(marker: &[u8]) -> io::Result<Self> {
         let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
         let socket = socket(AddressFamily::Packet, raw, cloexec, SockProtocol::EthAll)?;
@@ -50,10 +50,10 @@ impl Capture {
         Ok(Self { stop, thread: Some(thread) })
     }
 
-    /// Ends the capture and returns what it has captured.
+    /// Stops the capture and returns its counters.
     pub fn finish(mut self) -> CaptureStats {
         self.stop.store(true, Ordering::Relaxed);
-        // The thread does nothing that could panic.
+        // The capture thread cannot panic.
         self.thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
     }
 }
@@ -64,7 +64,7 @@ impl Drop for Capture {
     }
 }
 
-/// Runs until it is to end and the socket's buffer is empty.
+/// Reads frames until `stop` is set and the socket buffer is drained.
 fn capture(socket: OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
     let (mut socket, mut frame) = (std::fs::File::from(socket), vec![0; MAX_FRAME_SIZE]);
     let mut stats = CaptureStats::default();
@@ -79,7 +79,7 @@ fn capture(socket: OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureSt
                     return stats;
                 }
             }
-            // A link that goes down causes one error.
+            // A link going down causes a single transient error.
             Err(_) => {}
         }
     }

@@ -1,18 +1,18 @@
-//! Private mounts of the kernel's file systems. They show the network namespace that the calling thread is in. No path leads to
-//! them, and they end when their file is closed.
+//! Detached mounts of kernel pseudo-filesystems, scoped to the calling thread's network namespace. A mount has no path
+//! and is released when its file descriptor is closed.
 
 use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
-/// Shows the links of the namespace. An existing mount shows those of the namespace in which it was made.
+/// Mounts sysfs to access the current namespace's links. An existing mount only exposes the namespace in which it was created.
 pub(crate) fn sysfs() -> io::Result<OwnedFd> {
     mount("sysfs")
 }
 
-/// Shows the settings of the namespace. In a shared mount the kernel searches the settings of all namespaces one after the
-/// other for the right one: with 600 containers that takes a millisecond each time.
+/// Mounts procfs to access the current namespace's sysctls. On a shared mount, the kernel searches the entries of all
+/// namespaces linearly, which takes 1 ms per lookup with 600 containers.
 pub(crate) fn procfs() -> io::Result<OwnedFd> {
     mount("proc")
 }

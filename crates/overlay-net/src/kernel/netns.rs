@@ -1,5 +1,5 @@
-//! Network namespaces: made, pinned to files, opened, entered, deleted. They are entered on threads of their own, so no thread
-//! of the runtime ever changes its namespace.
+//! Creates, pins, opens, enters and deletes network namespaces. Namespaces are entered on dedicated threads so that
+//! runtime threads never change namespace.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,27 +16,27 @@ use tokio::sync::oneshot;
 use crate::error::{Context, NetError, Result};
 use crate::kernel::user_namespace;
 
-/// The file of the namespace that the thread which opens it is in.
+/// Path of the calling thread's network namespace.
 const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
 
-/// An open network namespace. It is cheap to clone, and keeps the namespace alive.
+/// Handle that keeps a network namespace alive. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NetNs(Arc<File>);
 
 impl NetNs {
-    /// The namespace that the calling thread is in.
+    /// Opens the calling thread's namespace.
     pub fn current() -> Result<Self> {
         Self::open(Path::new(THREAD_NETNS))
     }
 
-    /// Opens a namespace by path: a pin made by [`NetNs::create`], or `/proc/<pid>/ns/net`.
+    /// Opens a namespace by path: either a pin created by [`NetNs::create`] or `/proc/<pid>/ns/net`.
     pub fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).context(|| format!("open namespace {}", path.display()))?;
         Ok(Self(Arc::new(file)))
     }
 
-    /// Opens the namespace that is pinned at `path`, or makes one and pins it there with a bind mount. A plain file that a
-    /// reboot has left at `path` is reused.
+    /// Opens the namespace pinned at `path`, or creates one and pins it with a bind mount. A regular file left at `path`
+    /// after a reboot is reused.
     pub async fn create(path: &Path) -> Result<Self> {
         if is_pinned(path) {
             return Self::open(path);
@@ -44,8 +44,9 @@ impl NetNs {
         Self::create_with(path, None, || Ok(())).await
     }
 
-    /// Makes a namespace, runs `configure` in it, and pins it at `path` if that was successful. With `ids` it is owned by a new
-    /// user namespace, which has the host's user ids from there on; else by the host.
+    /// Creates a namespace, runs `configure` in it, and pins it at `path` on success. If `base_uid` is set, the
+    /// namespace is owned by a new user namespace mapped to host IDs starting at that value; otherwise it is owned by
+    /// the host.
     pub(crate) async fn create_with(
         path: &Path,
         base_uid: Option<u32>,
@@ -55,7 +56,7 @@ impl NetNs {
         on_thread(move || pin_new(&pin_path, base_uid, configure)).await?
     }
 
-    /// Pins this namespace at `path`, unless it is pinned there. Returns whether the pin was missing.
+    /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
     pub fn pin(&self, path: &Path) -> Result<bool> {
         if is_pinned(path) {
             return Ok(false);
@@ -64,8 +65,8 @@ impl NetNs {
         bind(Path::new(&fd_path), path).map(|()| true)
     }
 
-    /// Runs `f` on a new thread in the namespace and waits for it, without blocking the runtime. Sockets that `f` opens stay in
-    /// the namespace wherever they are used.
+    /// Runs `f` on a new thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
+    /// namespace when used from other threads.
     pub async fn run<T, F>(&self, f: F) -> Result<T>
     where
         T: Send + 'static,
@@ -75,7 +76,7 @@ impl NetNs {
         on_thread(move || ns.enter().map(|()| f())).await?
     }
 
-    /// Like [`NetNs::run`], for callers outside of a runtime: it blocks.
+    /// Blocking version of [`NetNs::run`] for callers outside an async runtime.
     pub fn run_blocking<T, F>(&self, f: F) -> Result<T>
     where
         T: Send + 'static,
@@ -86,7 +87,8 @@ impl NetNs {
         thread.join().map_err(|_| panic_error())?
     }
 
-    /// Moves the calling thread into the namespace for good. Only for threads that end, or for a process that is about to exec.
+    /// Permanently moves the calling thread into the namespace. Only call this from a short-lived thread or immediately
+    /// before `exec`.
     pub fn enter(&self) -> Result<()> {
         setns(self.as_fd(), CloneFlags::CLONE_NEWNET).context(|| "enter namespace".to_owned())
     }
@@ -102,12 +104,12 @@ impl AsFd for NetNs {
     }
 }
 
-/// Whether a namespace is pinned at `path` in this mount namespace.
+/// Returns whether a namespace is pinned at `path` in the current mount namespace.
 pub fn is_pinned(path: &Path) -> bool {
     statfs(path).is_ok_and(|stat| stat.filesystem_type() == NSFS_MAGIC)
 }
 
-/// Removes the pin at `path`, if it is there. The namespace ends when nothing else keeps it.
+/// Removes the pin at `path`, if any. The namespace is destroyed when its last reference is released.
 pub fn delete(path: &Path) -> Result<()> {
     while is_pinned(path) {
         umount2(path, MntFlags::MNT_DETACH).context(|| format!("unmount {}", path.display()))?;
@@ -127,7 +129,7 @@ fn pin_new(
 ) -> Result<NetNs> {
     match base_uid {
         None => {
-            unshare(CloneFlags::CLONE_NEWNET).context(|| "make a network namespace".to_owned())?
+            unshare(CloneFlags::CLONE_NEWNET).context(|| "create network namespace".to_owned())?
         }
         Some(uid) => {
             let file = user_namespace::create(uid).map_err(NetError::UserNamespace)?;
@@ -151,7 +153,7 @@ fn bind(namespace: &Path, path: &Path) -> Result<()> {
 async fn on_thread<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     let (sender, receiver) = oneshot::channel();
     spawn(move || {
-        // Fails only when the caller's future was dropped: then nobody needs the value.
+        // Sending only fails if the caller's future was dropped, so the result can be discarded.
         let _ = sender.send(f());
     })?;
     receiver.await.map_err(|_| panic_error())
@@ -161,11 +163,11 @@ fn spawn<T: Send + 'static>(
     f: impl FnOnce() -> T + Send + 'static,
 ) -> Result<thread::JoinHandle<T>> {
     let builder = thread::Builder::new().name("netns".to_owned());
-    builder.spawn(f).context(|| "start a thread for a namespace".to_owned())
+    builder.spawn(f).context(|| "spawn namespace thread".to_owned())
 }
 
 fn panic_error() -> NetError {
-    NetError::kernel("work in a namespace", io::Error::other("its thread panicked"))
+    NetError::kernel("run in namespace", io::Error::other("thread panicked"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Sends ICMP echo requests from the namespace of the calling thread. The kernel of the machine or container that has the address
-//! answers them, whether or not its programs run.
+//! Sends ICMP echo requests from the calling thread's namespace. The target's kernel replies regardless of whether any
+//! application is running.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-/// Time after which a request is repeated.
+/// Interval between retransmissions.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// An echo request (RFC 792). The kernel fills in checksum and identifier.
+/// ICMP echo request (RFC 792). The kernel sets the checksum and identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
-/// Returns those of the addresses that answer within `timeout`, as soon as all have answered.
+/// Returns the addresses that respond within `timeout`. Returns early once all have responded.
 pub fn ping_all(addresses: &[Ipv4Addr], timeout: Duration) -> io::Result<BTreeSet<Ipv4Addr>> {
     let (datagram, cloexec) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC);
     let socket = socket(AddressFamily::Inet, datagram, cloexec, SockProtocol::Icmp)?;
-    // An ICMP socket is used like one for UDP.
+    // An ICMP datagram socket has the same interface as a UDP socket.
     let socket = UdpSocket::from(socket);
     let (start, mut reachable) = (Instant::now(), BTreeSet::new());
     let mut pending: BTreeSet<Ipv4Addr> = addresses.iter().copied().collect();
     while !pending.is_empty() && start.elapsed() < timeout {
         for address in &pending {
-            // An address that cannot be reached does not answer.
+            // Treat send errors as a missing response.
             let _ = socket.send_to(&ECHO_REQUEST, (*address, 0));
         }
         let sent_at = Instant::now();

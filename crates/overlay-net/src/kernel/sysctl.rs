@@ -1,4 +1,4 @@
-//! The kernel's network settings of each kind of namespace and link.
+//! Network sysctls for each type of namespace and link.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,29 +10,30 @@ use crate::error::{Context, NetError, Result};
 use crate::kernel::mount;
 use crate::kernel::netns::NetNs;
 
-/// Largest send buffer of a container's TCP connection. With Linux's default of 4 MiB a program sometimes waits while its
-/// encrypted network has nothing to send: a stream is 5 % faster with this size (ADR 13). With 16 MiB it is another 2 % faster,
-/// but other streams wait up to twice as long behind it.
+/// Maximum TCP send buffer size in containers, in bytes. With the Linux default of 4 MiB, a sender sometimes blocks
+/// while the encrypted network is idle; this size increases stream throughput by 5% (ADR 13). 16 MiB gains another 2%,
+/// but up to doubles the queueing delay of other streams.
 const SEND_BUFFER_MAX: u64 = 8 << 20;
-/// The smallest, the initial and the largest size of a send buffer (Linux, networking/ip-sysctl).
+/// Minimum, default and maximum TCP send buffer size (Linux `networking/ip-sysctl`).
 const SEND_BUFFERS: &str = "ipv4/tcp_wmem";
 
-/// One setting: path below `/proc/sys/net`, value, and whether a kernel without it will do.
+/// A sysctl: path under `/proc/sys/net`, value, and whether the kernel must support it.
 pub(crate) type Setting = (String, &'static str, Requirement);
 
-/// Whether a kernel may be without a setting.
+/// Whether a missing sysctl is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
     Required,
     Optional,
 }
 
-/// The host's namespace must forward between its uplinks and the world.
+/// Returns the host namespace settings, which enable forwarding between uplinks and external interfaces.
 pub(crate) fn host() -> Vec<Setting> {
     vec![required("ipv4/ip_forward", "1")]
 }
 
-/// The host's end of an uplink carries connections of the host to published ports of its own loopback address.
+/// Returns the settings for the host side of an uplink, which carries host connections to ports published on the
+/// loopback address.
 pub(crate) fn host_uplink(link: &str) -> Vec<Setting> {
     let conf = format!("ipv4/conf/{link}");
     vec![
@@ -42,23 +43,23 @@ pub(crate) fn host_uplink(link: &str) -> Vec<Setting> {
     ]
 }
 
-/// A network's namespace is a router that answers ARP requests for every address of its network.
+/// Returns the settings for a network's namespace, which acts as a router with proxy ARP for the entire network.
 pub(crate) fn network(ipv6: bool) -> Vec<Setting> {
     let mut settings = vec![
         required("ipv4/ip_forward", "1"),
-        // Forwarded packets have no socket here that could be looked up early (Linux, networking/ip-sysctl).
+        // Forwarded packets have no local socket, so early demux has no benefit (Linux `networking/ip-sysctl`).
         optional("ipv4/ip_early_demux", "0"),
         required("ipv4/conf/all/rp_filter", "0"),
-        // Links that are made later are containers'. Packets with a source address that is not theirs are dropped.
+        // Links created later belong to containers. Drop packets with spoofed source addresses.
         required("ipv4/conf/default/rp_filter", "1"),
         required("ipv4/conf/all/send_redirects", "0"),
         required("ipv4/conf/default/send_redirects", "0"),
         required("ipv4/conf/all/proxy_arp", "1"),
-        // All rejected connections get an answer, not only the first few in a second.
+        // Send an ICMP error for every rejected connection instead of rate limiting.
         required("ipv4/icmp_ratelimit", "0"),
-        // A reset for a connection whose backend is gone does not fit its window.
+        // The reset for a connection to a removed backend is outside the TCP window.
         optional("netfilter/nf_conntrack_tcp_be_liberal", "1"),
-        // Silent connections last five days ([`crate::table::IDLE_MAX`]), unless a service sets another timeout.
+        // Idle connections expire after five days ([`crate::table::IDLE_MAX`]) unless the service overrides the timeout.
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
     ];
     if ipv6 {
@@ -70,8 +71,8 @@ pub(crate) fn network(ipv6: bool) -> Vec<Setting> {
     settings
 }
 
-/// All neighbours and addresses are known beforehand. So there are no link-local addresses, no duplicate address detection and no
-/// router advertisements.
+/// Returns the IPv6 settings for a network's namespace. Neighbors and addresses are static, so link-local addresses,
+/// duplicate address detection and router advertisements are disabled.
 fn network_ipv6() -> Vec<Setting> {
     vec![
         required("ipv6/conf/default/addr_gen_mode", "1"),
@@ -85,7 +86,7 @@ fn network_ipv6() -> Vec<Setting> {
     ]
 }
 
-/// A container's link into a network that has IPv6 makes no address by itself.
+/// Returns the settings that enable IPv6 on a container link without address autoconfiguration.
 pub(crate) fn sandbox_link_ipv6(link: &str) -> Vec<Setting> {
     let conf = format!("ipv6/conf/{link}");
     vec![
@@ -96,22 +97,23 @@ pub(crate) fn sandbox_link_ipv6(link: &str) -> Vec<Setting> {
     ]
 }
 
-/// Links to other nodes and to the host carry packets with any source address.
+/// Returns the settings for links to other nodes and to the host, which accept any source address.
 pub(crate) fn trunk(link: &str) -> Vec<Setting> {
     vec![required(format!("ipv4/conf/{link}/rp_filter"), "0")]
 }
 
-/// Writes the settings of a container's namespace, which the calling thread is in.
+/// Applies the container sysctls. The calling thread must be in the container's namespace.
 pub(crate) fn configure_current_sandbox() -> Result<()> {
     let proc = open_proc()?;
     sandbox().iter().try_for_each(|setting| set(&proc, setting))?;
     if let Err(error) = raise_send_buffers(&proc) {
-        tracing::debug!(%error, "could not enlarge the send buffers of a container");
+        tracing::debug!(%error, "failed to increase container send buffer size");
     }
     Ok(())
 }
 
-/// Containers may ping and use low ports without privileges. Their links have no IPv6 unless their network does.
+/// Returns the container settings, which allow unprivileged ping and binding to low ports. IPv6 is disabled on a link
+/// unless its network enables it.
 fn sandbox() -> Vec<Setting> {
     vec![
         required("ipv4/conf/all/rp_filter", "0"),
@@ -122,7 +124,7 @@ fn sandbox() -> Vec<Setting> {
     ]
 }
 
-/// Enlarges the send buffers. A new namespace has the host's settings: larger ones are kept.
+/// Increases the maximum send buffer size. A larger value inherited from the host is preserved.
 fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
     let current = io::read_to_string(open(proc, SEND_BUFFERS, OFlags::RDONLY)?)?;
     match raise_maximum(&current) {
@@ -131,7 +133,7 @@ fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
     }
 }
 
-/// The sizes with [`SEND_BUFFER_MAX`] as the largest; none if the largest is no smaller.
+/// Returns `sizes` with the maximum raised to [`SEND_BUFFER_MAX`], or `None` if it is already at least that large.
 fn raise_maximum(sizes: &str) -> Option<String> {
     let (prefix, maximum) = sizes.trim().rsplit_once(char::is_whitespace)?;
     let is_too_small = maximum.parse::<u64>().ok()? < SEND_BUFFER_MAX;
@@ -146,7 +148,7 @@ fn optional(path: impl Into<String>, value: &'static str) -> Setting {
     (path.into(), value, Requirement::Optional)
 }
 
-/// Writes settings, whatever they were.
+/// Writes all settings unconditionally.
 pub(crate) async fn write(ns: &NetNs, settings: Vec<Setting>) -> Result<()> {
     ns.run(move || {
         let proc = open_proc()?;
@@ -155,7 +157,7 @@ pub(crate) async fn write(ns: &NetNs, settings: Vec<Setting>) -> Result<()> {
     .await?
 }
 
-/// Writes those settings that are not as they should be. Returns their paths.
+/// Rewrites the settings that differ from the expected values and returns their paths.
 pub(crate) async fn restore(ns: &NetNs, settings: Vec<Setting>) -> Result<Vec<String>> {
     ns.run(move || {
         let proc = open_proc()?;
@@ -168,7 +170,7 @@ pub(crate) async fn restore(ns: &NetNs, settings: Vec<Setting>) -> Result<Vec<St
 }
 
 fn open_proc() -> Result<OwnedFd> {
-    mount::procfs().context(|| "open the settings of a network namespace".to_owned())
+    mount::procfs().context(|| "open network namespace sysctls".to_owned())
 }
 
 fn open(proc: &OwnedFd, path: &str, access: OFlags) -> io::Result<File> {

@@ -1,7 +1,8 @@
-//! User namespaces that own containers' network namespaces, so that a container's root may change its network and nothing else.
-//! The kernel records the owner when a network namespace is made, so the user namespace can be found by the network namespace.
+//! User namespaces that own container network namespaces, so that root in a container can only configure that
+//! container's network. The kernel records the owner at creation, so the user namespace can be obtained from the network
+//! namespace.
 //!
-//! Each container has a range of the host's user ids of its own.
+//! Each container is assigned a distinct range of host user IDs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -16,18 +17,18 @@ use nix::sys::signal::SigSet;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-/// Number of ids of one container, which is as many as images expect.
+/// Number of IDs per container, matching the range that images expect.
 const IDS_PER_CONTAINER: u32 = 1 << 16;
-/// The host's ids that containers have: within the range that systemd reserves for containers, and above those that `useradd`
-/// writes to `/etc/subuid`.
+/// Host IDs available to containers: inside the range that systemd reserves for containers and above the ranges that
+/// `useradd` writes to `/etc/subuid`.
 const POOL: Range<u32> = 0x4000_0000..0x7000_0000;
-/// Size of the stack of [`own`], which only makes system calls.
+/// Stack size in bytes for [`child_main`], which only performs system calls.
 const STACK_SIZE: usize = 16 << 10;
-/// Keeps capabilities when the user id changes.
+/// Securebit that preserves capabilities across a user ID change.
 const KEEP_CAPABILITIES: c_ulong = libc::SECBIT_NO_SETUID_FIXUP as c_ulong;
 
-/// The first id of a free range. The search begins at a place that depends on the container's `id`, so that a range which was
-/// just freed is not used next.
+/// Returns the first ID of an unused range. The search starts at an offset derived from the container `id`, so that a
+/// released range is not immediately reused.
 pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     let ranges = (POOL.end - POOL.start) / IDS_PER_CONTAINER;
     let mut hasher = DefaultHasher::new();
@@ -38,25 +39,26 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     candidates.into_iter().find(|first| !in_use.contains(first))
 }
 
-/// Makes a network namespace in a new user namespace that has the ids from `first` on. Only for threads that end soon, as it
-/// blocks their signals.
+/// Creates a network namespace in a new user namespace mapped to host IDs starting at `first`. Only call this from a
+/// short-lived thread, because it blocks the thread's signals.
 ///
-/// Only a process with one thread can make a user namespace. That process waits for nothing and has no copies of this one's
-/// files, so a daemon that is killed here leaves nobody who holds its locks and ports.
+/// Creating a user namespace requires a single-threaded process. The helper process never blocks and shares the file
+/// descriptor table instead of copying it, so killing the daemon cannot leave behind a process that holds its locks and
+/// ports.
 pub(crate) fn create(first: u32) -> io::Result<File> {
-    // The new process shares this one's memory, and must not run its signal handlers.
+    // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
     let mut args = ChildArgs { first, network: Err(Errno::ESRCH) };
     let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
-    // When the new process changes its user, the kernel marks the shared memory as not dumpable.
+    // The kernel marks the shared address space as non-dumpable when the child changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
     let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_VFORK;
-    // SAFETY: the call returns when the process has ended, and with it all use of the stack, of the argument and of this
-    // thread's local data.
+    // SAFETY: with `CLONE_VFORK`, the call returns only after the child has exited and no longer uses the stack, the
+    // argument or this thread's thread-local data.
     let pid = unsafe { libc::clone(child_main, top.cast(), flags, argument.cast()) };
     let guard = ChildGuard { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
-    // SAFETY: the process has opened the descriptor among this one's, and nothing else knows of it.
+    // SAFETY: the child opened the descriptor in the shared file table, and it has no other owner.
     let network = unsafe { File::from_raw_fd(args.network?) };
     for map in ["uid_map", "gid_map"] {
         fs::write(
@@ -67,34 +69,33 @@ pub(crate) fn create(first: u32) -> io::Result<File> {
     Ok(network)
 }
 
-/// What [`own`] is told, and what it answers.
+/// Input and output of [`child_main`].
 struct ChildArgs {
     first: u32,
     /// The new network namespace.
     network: Result<RawFd, Errno>,
 }
 
-/// The process that has made a user namespace, and has ended. Until it is reaped, the namespace's maps are in its folder of
-/// `/proc`.
+/// The exited child that created the user namespace. Its ID maps remain accessible under `/proc` until it is reaped.
 struct ChildGuard {
     pid: Pid,
-    /// Whether this process was dumpable before.
+    /// Original dumpable flag of this process.
     dumpable: bool,
 }
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // This fails only when the process is reaped already.
+        // Only fails if the child has already been reaped.
         let _ = waitpid(self.pid, Some(WaitPidFlag::__WALL));
         let _ = nix::sys::prctl::set_dumpable(self.dumpable);
     }
 }
 
-/// Makes the namespaces as the user who is the container's root, so that the kernel's limits for each user (inotify instances,
-/// namespaces) apply to each container.
+/// Creates the namespaces as the host user that maps to the container's root, so that per-user kernel limits (inotify
+/// instances, namespaces) apply per container.
 extern "C" fn child_main(args: *mut c_void) -> c_int {
-    // SAFETY: the caller passes a request that it does not touch until this process has ended; all else are plain numbers and
-    // a constant text.
+    // SAFETY: the caller passes a valid `ChildArgs` and does not access it until this process exits. All other arguments
+    // are integers or a static string.
     unsafe {
         let args = &mut *args.cast::<ChildArgs>();
         let first = args.first;
@@ -123,11 +124,11 @@ mod tests {
 
     use super::*;
 
-    /// Makes namespaces until it is killed, and tells of each one.
+    /// Creates namespaces until killed, writing one byte to `progress` for each.
     fn create_forever(mut progress: UnixStream) -> ! {
         let _ = setsid();
         while create(POOL.end - IDS_PER_CONTAINER).is_ok() && progress.write_all(b".").is_ok() {}
-        // SAFETY: takes a number, and runs nothing of the forked test.
+        // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked test.
         unsafe { libc::_exit(1) }
     }
 
@@ -136,7 +137,7 @@ mod tests {
         for round in 1..=20 {
             let (mut parent_socket, child_socket) = UnixStream::pair().unwrap();
             parent_socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-            // SAFETY: the child takes no lock but that of the heap, which the C library frees in it.
+            // SAFETY: the child only takes the allocator lock, which the C library resets after `fork`.
             let daemon = match unsafe { fork() }.unwrap() {
                 ForkResult::Child => create_forever(child_socket),
                 ForkResult::Parent { child } => child,
@@ -148,10 +149,10 @@ mod tests {
             let _ = killpg(daemon, Signal::SIGKILL);
             waitpid(daemon, None).unwrap();
             if read_result.is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
-                println!("skipped: needs root and user namespaces");
+                println!("skipped: requires root and user namespaces");
                 return;
             }
-            closed.expect("the daemon's end of the socket is closed with it");
+            closed.expect("socket should be closed when the daemon is killed");
         }
     }
 

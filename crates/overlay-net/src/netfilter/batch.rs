@@ -1,5 +1,4 @@
-//! Transactions on this crate's one table of a namespace: all of their changes are made, or none. Nothing of other tables is ever
-//! touched.
+//! Atomic transactions on this crate's nftables table. Other tables are never modified.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -24,12 +23,12 @@ const DELETE_ELEMENTS: u16 = nftables(libc::NFT_MSG_DELSETELEM);
 const NEW_OBJECT: u16 = nftables(libc::NFT_MSG_NEWOBJ);
 const DELETE_OBJECT: u16 = nftables(libc::NFT_MSG_DELOBJ);
 
-/// An attribute list's length is 16 bits; this many elements stay well below it.
+/// Maximum set elements per message, well below the limit of the 16-bit attribute length.
 const ELEMENTS_PER_MESSAGE: usize = 400;
-/// Tells `nft list` that the keys of a set are in the machine's byte order: an attribute of libnftnl's own, its length and value.
+/// User data in libnftnl's type-length-value format that marks set keys as host byte order for `nft list`.
 const HOST_BYTE_ORDER: [u8; 6] = [0, 4, 1, 0, 0, 0];
 
-/// Where a base chain is attached.
+/// Attachment point of a base chain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hook {
     /// `filter` or `nat`.
@@ -38,15 +37,15 @@ pub(crate) struct Hook {
     pub priority: libc::c_int,
 }
 
-/// The type of a set's keys or values; `id` is what `nft list` prints them by.
+/// Type of a set's keys or values. `nft list` uses `id` to format them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DataType {
     id: u32,
-    /// Bytes of a value.
+    /// Value length in bytes.
     length: u32,
 }
 
-// Types of single values, by the names that nft(8) gives them.
+// Scalar types, named as in nft(8).
 pub(crate) const INTEGER: DataType = DataType { id: 4, length: 4 };
 pub(crate) const IPV4_ADDR: DataType = DataType { id: 7, length: 4 };
 pub(crate) const IPV6_ADDR: DataType = DataType { id: 8, length: 16 };
@@ -54,29 +53,29 @@ pub(crate) const ETHER_ADDR: DataType = DataType { id: 9, length: 6 };
 pub(crate) const INET_PROTO: DataType = DataType { id: 12, length: 4 };
 pub(crate) const INET_SERVICE: DataType = DataType { id: 13, length: 4 };
 pub(crate) const VERDICT: DataType = DataType { id: libc::NFT_DATA_VERDICT, length: 16 };
-/// A connection tracking zone, in the machine's byte order.
+/// A connection tracking zone, in host byte order.
 pub(crate) const CT_ZONE: DataType = DataType { id: 4, length: 2 };
-/// A VXLAN network identifier as it is in a header, and a byte of padding.
+/// A VXLAN network identifier in wire format, followed by one padding byte.
 pub(crate) const VNI: DataType = DataType { id: 0, length: 4 };
 
 impl DataType {
-    /// The concatenation with one more single type.
+    /// Returns the concatenation of this type and the scalar type `next`.
     pub const fn concat(self, next: Self) -> Self {
         Self { id: self.id << 6 | next.id, length: self.length + next.length }
     }
 }
 
-/// The value that a map has for a key.
+/// Value of a map element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Data {
-    /// Elements of sets have no value.
+    /// No value, for set elements.
     None,
     Value(Vec<u8>),
-    /// The verdict to go on in this chain.
+    /// A verdict that jumps to the named chain.
     Jump(String),
 }
 
-/// One element of a set or map.
+/// An element of a set or map.
 pub(crate) type Element = (Vec<u8>, Data);
 
 /// A transaction under construction.
@@ -84,9 +83,9 @@ pub(crate) type Element = (Vec<u8>, Data);
 pub(crate) struct Batch {
     buffer: Buffer,
     sequence: u32,
-    /// Where the last message begins.
+    /// Buffer offset of the last message.
     last_offset: usize,
-    /// Number of sets made so far, which is the id of the last one.
+    /// Number of sets created so far, which is also the ID of the most recent set.
     set_count: u32,
     family: u8,
 }
@@ -104,7 +103,7 @@ impl Batch {
         batch
     }
 
-    /// Has all that `work` adds be about the table of IPv6.
+    /// Calls `build` with the IPv6 table as the target of all added messages.
     pub fn ipv6(&mut self, build: impl FnOnce(&mut Self)) {
         self.family = libc::NFPROTO_IPV6 as u8;
         build(self);
@@ -115,19 +114,19 @@ impl Batch {
         self.sequence == 0
     }
 
-    /// Makes the table anew, empty, whether it was there or not.
+    /// Replaces the table with an empty one, creating it if necessary.
     pub fn reset_table(&mut self) {
         self.delete_table();
         self.new_table();
     }
 
-    /// Makes the table where there is none. Cheaper than [`Batch::reset_table`]: after a deletion, whoever closes a socket of the
-    /// namespace waits until no processor uses the deleted rules any more.
+    /// Creates the table if it does not exist. Cheaper than [`Batch::reset_table`]: after a deletion, closing a socket
+    /// in the namespace blocks until no CPU uses the deleted rules.
     pub fn new_table(&mut self) {
         self.push(NEW_TABLE, NLM_F_CREATE, |body| body.string(NFTA_TABLE_NAME, TABLE));
     }
 
-    /// Deletes the table, whether it was there or not.
+    /// Deletes the table if it exists.
     pub fn delete_table(&mut self) {
         self.new_table();
         self.push(DELETE_TABLE, 0, |body| body.string(NFTA_TABLE_NAME, TABLE));
@@ -147,7 +146,7 @@ impl Batch {
         });
     }
 
-    /// Deletes the rules of a chain; it must exist.
+    /// Deletes all rules in an existing chain.
     pub fn flush_chain(&mut self, name: &str) {
         self.push(DELETE_RULE, 0, |body| {
             body.string(NFTA_RULE_TABLE, TABLE);
@@ -170,7 +169,7 @@ impl Batch {
         });
     }
 
-    /// Adds a timeout of silent TCP connections, in seconds.
+    /// Adds a timeout object for idle TCP connections, in seconds.
     pub fn timeout(&mut self, name: &str, seconds: u32) {
         self.push(NEW_OBJECT, NLM_F_CREATE, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
@@ -185,7 +184,7 @@ impl Batch {
         });
     }
 
-    /// Deletes a timeout that no rule names any more.
+    /// Deletes a timeout object. No rule may still reference it.
     pub fn delete_timeout(&mut self, name: &str) {
         self.push(DELETE_OBJECT, 0, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
@@ -194,18 +193,18 @@ impl Batch {
         });
     }
 
-    /// Adds a named set, or a map when `data` is given.
+    /// Adds a named set, or a map if `data` is set.
     pub fn set(&mut self, name: &str, key: DataType, data: Option<DataType>) {
         self.new_set(name, key, data, 0);
     }
 
-    /// Adds an unnamed map from 0, 1, … to addresses; returns its id for [`Rule::dnat_to_chosen`].
+    /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for [`Rule::dnat_to_indexed`].
     pub fn indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
         let addresses: Vec<_> = addresses.iter().map(|a| a.octets().to_vec()).collect();
         self.indexed_map_with_type(IPV4_ADDR, &addresses)
     }
 
-    /// Like [`Batch::numbered`], with values of any type.
+    /// Like [`Batch::indexed_map`], but with values of any type.
     pub fn indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
         let flags = libc::NFT_SET_ANONYMOUS | libc::NFT_SET_CONSTANT;
         let id = self.new_set(rule::ANONYMOUS_MAP, INTEGER, Some(data), flags);
@@ -281,18 +280,18 @@ impl Batch {
         self.buffer.netfilter_message(kind, flags, self.sequence, (self.family, 0), body);
     }
 
-    /// Adds the message that begins or ends the transaction.
+    /// Adds a batch begin or batch end message.
     fn frame(&mut self, kind: libc::c_int, sequence: u32) {
         let header = (libc::NFPROTO_UNSPEC as u8, libc::NFNL_SUBSYS_NFTABLES as u16);
         self.buffer.netfilter_message(kind as u16, 0, sequence, header, |_| {});
     }
 
-    /// Commits in the namespace of the calling thread.
+    /// Commits the transaction in the calling thread's namespace.
     pub fn commit_in_current_ns(self) -> io::Result<()> {
         self.commit(&Socket::open_here(SockProtocol::NetlinkNetFilter)?)
     }
 
-    /// Sends the transaction and waits for its end.
+    /// Sends the transaction and waits for the acknowledgment.
     pub fn commit(mut self, socket: &Socket) -> io::Result<()> {
         if self.is_empty() {
             return Ok(());

@@ -1,6 +1,6 @@
-//! Finds chains of other programs that block the traffic of containers or of nodes: chains that drop or reject whatever no rule
-//! of theirs lets through. Another container daemon or a firewall usually makes one. They are only named here, never changed.
-//! Those of the older `iptables` are not among nftables: [`iptables`] reads them.
+//! Detects third-party chains that block container or node traffic by dropping or rejecting packets by default. Such
+//! chains are usually created by a firewall or another container daemon. They are only reported, never modified. Legacy
+//! `iptables` chains are not visible through nftables and are read by [`iptables`].
 
 pub(crate) mod iptables;
 
@@ -15,18 +15,18 @@ use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
 
 const GET_CHAIN: u16 = nftables(libc::NFT_MSG_GETCHAIN);
 const GET_RULE: u16 = nftables(libc::NFT_MSG_GETRULE);
-/// The families whose chains IPv4 packets pass, with their names in nft(8).
+/// Families that process IPv4 packets, with their nft(8) names.
 const FAMILIES: [(u8, &str); 2] =
     [(libc::NFPROTO_INET as u8, "inet"), (libc::NFPROTO_IPV4 as u8, "ip")];
-/// Attributes that lead from the data of an `immediate` expression to the code of its verdict.
+/// Attribute path from the data of an `immediate` expression to its verdict code.
 const IMMEDIATE_VERDICT: [u16; 3] = [NFTA_IMMEDIATE_DATA, NFTA_DATA_VERDICT, NFTA_VERDICT_CODE];
 
-/// Traffic that chains may block.
+/// Traffic that a chain may block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
-    /// Forwarded packets that come in or go out by interfaces whose name begins so.
+    /// Forwarded packets entering or leaving through an interface with the given name prefix.
     Forwarded(&'static str),
-    /// Datagrams to a port of this host.
+    /// UDP datagrams to the given local port.
     ToPort(u16),
 }
 
@@ -38,8 +38,8 @@ impl Traffic {
         }
     }
 
-    /// Whether a rule mentions it. The interface prefix or port that a rule compares with is in its encoding as an attribute of
-    /// exactly that length.
+    /// Returns whether an encoded rule references this traffic. The interface prefix or port being compared is encoded
+    /// as an attribute of exactly that length.
     fn is_referenced(self, rule: &[u8]) -> bool {
         let value = match self {
             Self::Forwarded(prefix) => prefix.as_bytes().to_vec(),
@@ -52,17 +52,17 @@ impl Traffic {
     }
 }
 
-/// A base chain of another program.
+/// A third-party base chain.
 struct Chain {
     family: (u8, &'static str),
     table: String,
     name: String,
-    /// Drops what no rule decides about.
+    /// Whether the chain's default policy is drop.
     drops: bool,
 }
 
-/// Chains that block the traffic, as `ip filter FORWARD`. A table with a rule that mentions it is left out: whoever wrote that
-/// rule has decided about it.
+/// Returns the chains that block `traffic`, formatted as `ip filter FORWARD`. Tables with a rule that references the
+/// traffic are skipped, because they handle it deliberately.
 pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for Chain { family, table, name, drops } in chains(socket, traffic.hook())? {
@@ -81,7 +81,7 @@ pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<V
     Ok(names)
 }
 
-/// Base chains of other programs at one hook.
+/// Returns the third-party base chains attached to `hook`.
 fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
     let mut chains = Vec::new();
     dump(socket, GET_CHAIN, (libc::NFPROTO_UNSPEC as u8, None), |family, chain| {
@@ -103,7 +103,7 @@ fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
     Ok(chains)
 }
 
-/// Whether the rule drops or rejects every packet that reaches it.
+/// Returns whether the rule unconditionally drops or rejects packets.
 fn blocks_all(rule: &[u8]) -> bool {
     let expressions = find_attribute(rule, NFTA_RULE_EXPRESSIONS).into_iter().flat_map(attributes);
     let mut blocks = false;
@@ -112,7 +112,7 @@ fn blocks_all(rule: &[u8]) -> bool {
         match string_attribute(expression, NFTA_EXPR_NAME).as_deref() {
             Some("counter" | "log") => {}
             Some("reject") => blocks = true,
-            // A target of `iptables`, whose first attribute is its name.
+            // An `iptables` target; the first attribute is its name.
             Some("target") if string_attribute(data, 1).as_deref() == Some("REJECT") => {
                 blocks = true
             }
@@ -122,7 +122,7 @@ fn blocks_all(rule: &[u8]) -> bool {
                     .try_fold(data, |data, kind| find_attribute(data, *kind));
                 blocks = code.and_then(parse_u32) == Some(libc::NF_DROP as u32);
             }
-            // Any other expression is a condition: the rule is for some packets only.
+            // Any other expression is a match condition.
             _ => return false,
         }
     }
@@ -137,7 +137,7 @@ fn parse_u32(value: &[u8]) -> Option<u32> {
     value.try_into().ok().map(u32::from_be_bytes)
 }
 
-/// Gives the family and the attributes of each object to `each`.
+/// Calls `callback` with the family and attributes of each object.
 fn dump(
     socket: &Socket,
     kind: u16,

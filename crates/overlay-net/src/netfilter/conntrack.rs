@@ -1,4 +1,5 @@
-//! Tracked connections ("flows") of one namespace. Deleting one makes the next packet begin a new one, by the rules of now.
+//! Connection tracking entries (flows) in one namespace. After a flow is deleted, its next packet creates a new flow
+//! using the current rules.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -18,7 +19,7 @@ const GET_STATS: u16 = conntrack(IPCTNL_MSG_CT_GET_STATS);
 const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
 const ANY: u8 = libc::NFPROTO_UNSPEC as u8;
 
-/// One direction of a flow. Of an IPv6 address, the IPv4 address that it carries.
+/// One direction of a flow. IPv6 addresses are represented by their embedded IPv4 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tuple {
     pub source: Ipv4Addr,
@@ -28,26 +29,26 @@ pub(crate) struct Tuple {
     pub destination_port: u16,
 }
 
-/// A tracked connection, by the addresses of its first packet and of the replies.
+/// A tracked connection, identified by its original and reply tuples.
 #[derive(Clone, Debug)]
 pub(crate) struct Flow {
     pub original: Tuple,
     pub reply: Tuple,
-    /// The original tuple as the kernel encodes it.
+    /// The original tuple in the kernel's encoding.
     key: Vec<u8>,
-    /// Tells it from another flow with the same key: clients reuse their ports, maybe before this one is deleted.
+    /// Distinguishes flows with the same key, because a client may reuse a port before this flow is deleted.
     id: Vec<u8>,
 }
 
 impl Flow {
-    /// The flow was made by, or leads to, this container.
+    /// Returns whether `address` is the client or the server of this flow.
     pub fn involves(&self, address: Ipv4Addr) -> bool {
         self.original.source == address || self.reply.source == address
     }
 }
 
-/// The tracked flows of one namespace. The socket stays open: when one is closed, the kernel waits until no processor uses rules
-/// that were deleted just before, which takes 20 ms.
+/// Handle to the conntrack table of one namespace. The socket is kept open because closing it after a rule deletion
+/// blocks for about 20 ms, until no CPU uses the deleted rules.
 #[derive(Clone, Debug)]
 pub(crate) struct Flows(Arc<Mutex<Socket>>);
 
@@ -56,7 +57,7 @@ impl Flows {
         Ok(Self(Arc::new(Mutex::new(Socket::netfilter(ns).await?))))
     }
 
-    /// Deletes the IPv4 flows that `is_stale` picks; returns how many.
+    /// Deletes the IPv4 flows matching `is_stale` and returns the number deleted.
     pub async fn delete_ipv4(
         &self,
         is_stale: impl Fn(&Flow) -> bool + Send + 'static,
@@ -64,7 +65,7 @@ impl Flows {
         self.delete_family(IPV4, is_stale).await
     }
 
-    /// Deletes the flows that `is_stale` picks, of IPv4 and IPv6; returns how many.
+    /// Deletes the IPv4 and IPv6 flows matching `is_stale` and returns the number deleted.
     pub async fn delete(&self, is_stale: impl Fn(&Flow) -> bool + Send + 'static) -> Result<usize> {
         self.delete_family(ANY, is_stale).await
     }
@@ -76,7 +77,7 @@ impl Flows {
     ) -> Result<usize> {
         let socket = Arc::clone(&self.0);
         let task = move || delete_matching(&socket.lock(), family, &is_stale);
-        run_blocking(task).await?.context(|| "delete tracked flows".to_owned())
+        run_blocking(task).await?.context(|| "delete conntrack entries".to_owned())
     }
 }
 
@@ -105,7 +106,7 @@ fn delete_matching(
             body.attribute(CTA_ID, &flow.id);
         });
         match socket.query(&request, 2) {
-            // It has ended by itself in the meantime.
+            // The flow expired after it was listed.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
             Err(error) => return Err(error),
             Ok(_) => deleted += 1,
@@ -114,15 +115,16 @@ fn delete_matching(
     Ok(deleted)
 }
 
-/// How many flows the namespace has. The kernel keeps that number, whereas listing flows goes through those of the whole
-/// machine.
+/// Returns the number of flows in the namespace. This reads a kernel counter, whereas a dump scans the flows of all namespaces.
 fn count(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
     request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY, 0), |_| {});
     let response = socket.query(&request, 1)?;
     let entries = attributes(&response).find(|(kind, _)| *kind == CTA_STATS_GLOBAL_ENTRIES);
     let entries = entries.and_then(|(_, value)| value.try_into().ok());
-    entries.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("no number of flows"))
+    entries
+        .map(u32::from_be_bytes)
+        .ok_or_else(|| io::Error::other("missing flow count in response"))
 }
 
 fn parse_flow(bytes: &[u8]) -> Option<Flow> {
@@ -148,7 +150,7 @@ fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
     for (kind, value) in attributes(bytes) {
         for (part, value) in attributes(value) {
             match (kind, part) {
-                // An IPv6 address has the IPv4 one in its last four bytes.
+                // The last four bytes of an IPv6 address contain the IPv4 address.
                 (CTA_TUPLE_IP, CTA_IP_V4_SRC | CTA_IP_V6_SRC) => source = parse_ipv4(value),
                 (CTA_TUPLE_IP, CTA_IP_V4_DST | CTA_IP_V6_DST) => destination = parse_ipv4(value),
                 (CTA_TUPLE_PROTO, CTA_PROTO_NUM) => protocol = value.first().copied()?,

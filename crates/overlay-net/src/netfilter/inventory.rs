@@ -1,5 +1,5 @@
-//! What this crate's table holds according to the kernel, as a digest per object. Two inventories show which objects another
-//! program has changed in between.
+//! Snapshot of this crate's table as reported by the kernel, with one digest per object. Comparing two snapshots reveals
+//! the objects changed by other processes.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,18 +17,18 @@ const GET_SET: u16 = nftables(libc::NFT_MSG_GETSET);
 const GET_ELEMENTS: u16 = nftables(libc::NFT_MSG_GETSETELEM);
 const GET_OBJECT: u16 = nftables(libc::NFT_MSG_GETOBJ);
 
-/// Objects by name, with a digest of all that the kernel says of them.
+/// Map from object name to a digest of the object's attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Inventory(BTreeMap<String, u64>);
 
-/// A kind of object.
+/// An nftables object type.
 struct Kind {
     request: u16,
-    /// Its name in messages.
+    /// Type name used in messages.
     title: &'static str,
-    /// The attribute that names an object.
+    /// Attribute that contains the object name.
     name: u16,
-    /// The attribute that counts the objects which use this one. It changes with them, and is left out of the digest.
+    /// Attribute that contains the reference count. Excluded from the digest because it changes with other objects.
     use_count: Option<u16>,
 }
 
@@ -50,7 +50,7 @@ const KINDS: [Kind; 4] = [
 ];
 
 impl Inventory {
-    /// Reads the tables of both families.
+    /// Reads the IPv4 and IPv6 tables.
     pub fn read(socket: &Socket) -> io::Result<Self> {
         let mut digests = BTreeMap::new();
         for (family, version) in [(libc::NFPROTO_IPV4, ""), (libc::NFPROTO_IPV6, " for IPv6")] {
@@ -60,7 +60,7 @@ impl Inventory {
                 dump(socket, request, family, None, |object| {
                     let Some(name) = string_attribute(object, name) else { return };
                     if request == GET_SET {
-                        // Unnamed maps cannot be changed: they go with their rules.
+                        // Anonymous maps are immutable and are deleted with their rules.
                         if flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
                             return;
                         }
@@ -78,7 +78,7 @@ impl Inventory {
                     let items = lists.flat_map(|(_, list)| attributes(list));
                     elements.extend(items.map(|(_, element)| element.to_vec()));
                 })?;
-                // The kernel may list them in another order next time.
+                // The kernel does not guarantee a stable element order.
                 elements.sort_unstable();
                 let elements = elements.iter().map(|element| (NFTA_LIST_ELEM, element.as_slice()));
                 update_digest(&mut digests, format!("set {set}{version}"), elements);
@@ -87,7 +87,7 @@ impl Inventory {
         Ok(Self(digests))
     }
 
-    /// Names of the objects that are not the same in both.
+    /// Returns the names of objects that were added, removed or changed.
     pub fn differences(&self, current: &Self) -> Vec<String> {
         let changed = self.0.iter().filter(|(name, digest)| current.0.get(*name) != Some(digest));
         let added = current.0.keys().filter(|name| !self.0.contains_key(*name));
@@ -95,7 +95,7 @@ impl Inventory {
     }
 }
 
-/// Mixes more attributes into the digest of an object.
+/// Adds attributes to an object's digest.
 fn update_digest<'a>(
     digests: &mut BTreeMap<String, u64>,
     name: String,
@@ -108,7 +108,7 @@ fn update_digest<'a>(
     *digest = hasher.finish();
 }
 
-/// Gives the attributes of each object of this crate's table to `each`.
+/// Calls `callback` with the attributes of each object in this crate's table.
 fn dump(
     socket: &Socket,
     kind: u16,
@@ -131,13 +131,13 @@ fn dump(
         }
     });
     match result {
-        // There is no such table.
+        // The table does not exist.
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(()),
         result => result,
     }
 }
 
-/// The text of an attribute.
+/// Returns the value of a string attribute.
 pub(super) fn string_attribute(object: &[u8], attribute_kind: u16) -> Option<String> {
     let (_, value) = attributes(object).find(|(kind, _)| *kind == attribute_kind)?;
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())

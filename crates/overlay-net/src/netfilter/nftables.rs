@@ -1,4 +1,4 @@
-//! This crate's table of one namespace: commits transactions, and tells whether anybody else has changed the table since.
+//! Commits transactions to this crate's table in one namespace and detects external modifications.
 
 use std::io;
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use crate::netlink::message::{Buffer, Socket, attributes, run_blocking};
 
 const GET_GENERATION: u16 = nftables(libc::NFT_MSG_GETGEN);
 
-/// A connection to the nftables of one namespace, and what the last transaction of this crate left there.
+/// An nftables connection for one namespace, with the state of the last committed transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Nftables {
-    // Locked from a question to the end of its answer: whoever asked may be gone before, and the next one must not take that
-    // answer for its own.
+    // Held from request until the complete response is read, so that the response to a canceled caller is never
+    // delivered to the next caller.
     socket: Arc<Mutex<Socket>>,
     committed: Option<Committed>,
 }
 
 #[derive(Clone, Debug)]
 struct Committed {
-    /// Number of the last transaction in the namespace: the kernel counts those of all programs.
+    /// Ruleset generation of the namespace. The kernel increments it for every transaction by any process.
     generation: u32,
-    /// Read when there is time for it: [`Nftables::remember`].
+    /// Table contents, read lazily by [`Nftables::capture_inventory`].
     inventory: Option<Inventory>,
 }
 
-/// What has become of the table since this crate last changed it.
+/// State of the table relative to the last commit by this crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TableState {
     Unchanged,
-    /// Another program has changed these objects.
+    /// Another process modified the listed objects.
     Changed(Vec<String>),
-    /// Another program has changed something, or nothing was committed yet.
+    /// An unidentified external change occurred, or no transaction has been committed yet.
     Unknown,
 }
 
@@ -49,7 +49,7 @@ impl Nftables {
         Ok(Self { socket, committed: None })
     }
 
-    /// Compares the table with what was committed last. Costs one question as long as no program has changed any rules.
+    /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
     pub async fn state(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
         let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
@@ -66,16 +66,16 @@ impl Nftables {
             if !differences.is_empty() {
                 return Ok((TableState::Changed(differences), None));
             }
-            // Only other tables were changed. A transaction that came while this read them is found by the next comparison.
+            // Only other tables changed. The next comparison detects any transaction committed during this read.
             let committed = Committed { generation: current, inventory: Some(before) };
             Ok((TableState::Unchanged, Some(committed)))
         });
-        let (state, committed) = task.await?.context(|| "read the rules".to_owned())?;
+        let (state, committed) = task.await?.context(|| "read nftables rules".to_owned())?;
         self.committed = committed;
         Ok(state)
     }
 
-    /// Reads what the table holds, so that a later change by another program can be named.
+    /// Snapshots the table contents so that later external changes can be identified.
     pub async fn capture_inventory(&mut self) -> Result<()> {
         let is_missing = |committed: &&Committed| committed.inventory.is_none();
         let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
@@ -85,19 +85,19 @@ impl Nftables {
             let inventory = Inventory::read(&socket)?;
             io::Result::Ok((generation(&socket)? == before).then_some(inventory))
         });
-        let inventory = task.await?.context(|| "read the rules".to_owned())?;
+        let inventory = task.await?.context(|| "read nftables rules".to_owned())?;
         self.committed = Some(Committed { generation: before, inventory });
         Ok(())
     }
 
-    /// Chains of other programs that block this traffic, as `ip filter FORWARD`.
+    /// Returns the third-party chains that block `traffic`, formatted as `ip filter FORWARD`.
     pub async fn blocking_chains(&self, traffic: Traffic) -> Result<Vec<String>> {
         let socket = Arc::clone(&self.socket);
         let task = run_blocking(move || blocking_chains(&socket.lock(), traffic));
-        task.await?.context(|| "read the host's firewall".to_owned())
+        task.await?.context(|| "read host firewall rules".to_owned())
     }
 
-    /// Commits a transaction. If it fails, nothing is changed and the state is unknown.
+    /// Commits a transaction. On failure, the table is unchanged and its state becomes unknown.
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);
@@ -106,7 +106,7 @@ impl Nftables {
             let before = generation(&socket)?;
             batch.commit(&socket)?;
             let after = generation(&socket)?;
-            // Another program's transaction in between may have changed the table.
+            // A concurrent transaction by another process may have modified the table.
             io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
         });
         let generation = task.await?.context(operation)?;
@@ -127,5 +127,5 @@ fn generation(socket: &Socket) -> io::Result<u32> {
     let response = socket.query(&request, 1)?;
     let id = attributes(&response).find(|(kind, _)| *kind == NFTA_GEN_ID);
     let id = id.and_then(|(_, value)| <[u8; 4]>::try_from(value).ok());
-    id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("no generation in the answer"))
+    id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("missing generation ID in response"))
 }

@@ -1,18 +1,18 @@
-//! Numbers of the kernel's interface for netfilter that the `libc` crate lacks, under the kernel's own names.
+//! Netfilter UAPI constants that are missing from the `libc` crate. Names match the kernel headers.
 
 use libc::c_int;
 
-/// The type of an nftables message.
+/// Returns the netlink type of an nftables message.
 pub const fn nftables(message: c_int) -> u16 {
     (libc::NFNL_SUBSYS_NFTABLES << 8 | message) as u16
 }
 
-/// The type of a connection tracking message.
+/// Returns the netlink type of a conntrack message.
 pub const fn conntrack(message: c_int) -> u16 {
     (libc::NFNL_SUBSYS_CTNETLINK << 8 | message) as u16
 }
 
-// Attributes of nftables: linux/netfilter/nf_tables.h.
+// nftables attributes (linux/netfilter/nf_tables.h).
 pub const NFTA_LIST_ELEM: u16 = 1;
 pub const NFTA_HOOK_HOOKNUM: u16 = 1;
 pub const NFTA_HOOK_PRIORITY: u16 = 2;
@@ -54,7 +54,7 @@ pub const NFTA_DATA_VERDICT: u16 = 2;
 pub const NFTA_VERDICT_CODE: u16 = 1;
 pub const NFTA_VERDICT_CHAIN: u16 = 2;
 
-// Attributes of the expressions of a rule.
+// Rule expression attributes.
 pub const NFTA_EXPR_NAME: u16 = 1;
 pub const NFTA_EXPR_DATA: u16 = 2;
 pub const NFTA_IMMEDIATE_DREG: u16 = 1;
@@ -118,7 +118,7 @@ pub const NFTA_FIB_FLAGS: u16 = 3;
 pub const NFTA_OBJREF_IMM_TYPE: u16 = 1;
 pub const NFTA_OBJREF_IMM_NAME: u16 = 2;
 
-// Values of those attributes.
+// Attribute values.
 pub const NFT_OBJECT_CT_TIMEOUT: u32 = 7;
 pub const NFT_EXTHDR_OP_TCPOPT: u32 = 1;
 pub const NFT_RT_TCPMSS: u32 = 3;
@@ -150,7 +150,7 @@ pub const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 pub const CTA_TIMEOUT_TCP_ESTABLISHED: u16 = 3;
 pub const IP_CT_DIR_ORIGINAL: u8 = 0;
 pub const IP_CT_DIR_REPLY: u8 = 1;
-/// The bit of [`libc::NFT_CT_STATE`] that a connection's first packet has.
+/// [`libc::NFT_CT_STATE`] bit that is set for the first packet of a connection.
 pub const NF_CT_STATE_NEW: u32 = 1 << 3;
-/// The bit of [`libc::NFT_CT_STATUS`] that connections with a rewritten destination have.
+/// [`libc::NFT_CT_STATUS`] bit that is set for connections with destination NAT.
 pub const IPS_DST_NAT: u32 = 1 << 5;

@@ -1,5 +1,5 @@
-//! Links, addresses and routes of one namespace, over one netlink connection that is opened inside it. Every call is
-//! idempotent: what exists as it should be is kept.
+//! Manages the links, addresses and routes of a network namespace over a netlink connection opened in that namespace.
+//! All operations are idempotent.
 
 mod batch;
 mod ipv6;
@@ -36,65 +36,65 @@ pub(crate) use self::route::{HostRoute, Route, host_routes_here};
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 
-/// Longest name the kernel accepts for a link, in bytes.
+/// Maximum length of a link name, in bytes.
 pub const NAME_MAX: usize = 15;
 
-/// How often a link is checked until it is ready. The kernel's link watcher does that at once, unless the machine is very busy:
-/// this is 2 s.
+/// Maximum number of link readiness polls (2 s in total). The kernel's link watcher normally runs immediately, but can
+/// be delayed under heavy load.
 const READY_MAX_ATTEMPTS: u32 = 2000;
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A hardware address.
+/// A MAC address.
 pub type Mac = [u8; 6];
 
-/// Netlink access to one namespace. Cheap to clone; usable from any task.
+/// Netlink handle for a network namespace. Cheap to clone and usable from any task.
 #[derive(Clone, Debug)]
 pub struct Links {
     handle: Handle,
     ns: NetNs,
 }
 
-/// One link as the kernel shows it.
+/// A network interface as reported by the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Interface index in its namespace.
+    /// Interface index within the namespace.
     pub index: u32,
-    /// Name, unique in its namespace.
+    /// Interface name, unique within the namespace.
     pub name: String,
-    /// Largest packet in bytes.
+    /// MTU in bytes.
     pub mtu: u32,
-    /// Hardware address, when it has one of six bytes.
+    /// MAC address, if the link has a 6-byte hardware address.
     pub mac: Option<Mac>,
-    /// Whether it is set up.
+    /// Whether the link is administratively up.
     pub up: bool,
-    /// Whether packets pass (operational state).
+    /// Whether the link is operationally up and can carry packets.
     pub ready: bool,
     pub(crate) vxlan: Option<Vxlan>,
     pub(crate) tap: bool,
 }
 
-/// A pair of virtual Ethernet links: `name` in the namespace of the [`Links`], `peer` in another.
+/// Configuration of a veth pair. The local end is created in the [`Links`] namespace and the peer in `peer_ns`.
 #[derive(Clone, Debug)]
 pub struct Veth<'a> {
-    /// Name of the near end.
+    /// Name of the local end.
     pub name: &'a str,
-    /// Hardware address of the near end; the kernel chooses one when absent.
+    /// MAC address of the local end. Assigned by the kernel if `None`.
     pub mac: Option<Mac>,
-    /// Index of the bridge that the near end is a port of.
+    /// Index of the bridge to attach the local end to.
     pub controller: Option<u32>,
-    /// Name of the far end.
+    /// Name of the peer.
     pub peer: &'a str,
-    /// Hardware address of the far end.
+    /// MAC address of the peer.
     pub peer_mac: Option<Mac>,
-    /// Namespace of the far end.
+    /// Namespace to create the peer in.
     pub peer_ns: &'a NetNs,
-    /// Largest packet of both ends in bytes; 1500 when absent.
+    /// MTU of both ends, in bytes. Defaults to 1500.
     pub mtu: Option<u32>,
-    /// Largest superframe that the far end sends, in bytes (`gso_max_size`); 65,536 when absent.
+    /// Maximum GSO packet size of the peer (`gso_max_size`), in bytes. Defaults to 65,536.
     pub gso_max: Option<u32>,
 }
 
-/// Settings of a VXLAN device. Its outer socket is in the namespace of the [`Links`].
+/// VXLAN device configuration. The device's UDP socket is bound in the [`Links`] namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Vxlan {
     pub vni: u32,
@@ -104,26 +104,26 @@ pub(crate) struct Vxlan {
 }
 
 impl Links {
-    /// Connects to the namespace. Must be called on a tokio runtime, on which the connection runs.
+    /// Opens a netlink connection in `ns`. Must be called from a tokio runtime, which drives the connection.
     pub async fn open(ns: &NetNs) -> Result<Self> {
         let runtime = tokio::runtime::Handle::current();
         let connect = ns.run(move || {
             let _entered = runtime.enter();
             let (connection, handle, _) = rtnetlink::new_connection()?;
-            // The task ends when the last handle is dropped.
+            // The task exits when the last handle is dropped.
             runtime.spawn(connection);
             std::io::Result::Ok(handle)
         });
-        let handle = connect.await?.context(|| "open a netlink socket".to_owned())?;
+        let handle = connect.await?.context(|| "open netlink socket".to_owned())?;
         Ok(Self { handle, ns: ns.clone() })
     }
 
-    /// The namespace that this is connected to.
+    /// Returns the namespace of this connection.
     pub fn ns(&self) -> &NetNs {
         &self.ns
     }
 
-    /// The link of that name, if there is one.
+    /// Returns the link with the given name, or `None` if it does not exist.
     pub async fn find(&self, name: &str) -> Result<Option<Link>> {
         let mut stream = self.handle.link().get().match_name(name).execute();
         let next = stream.try_next().await.context(|| format!("look up link {name}"));
@@ -134,7 +134,7 @@ impl Links {
         }
     }
 
-    /// All links of the namespace.
+    /// Lists all links in the namespace.
     pub async fn list(&self) -> Result<Vec<Link>> {
         let dump = self.handle.link().get().execute();
         dump.map_ok(Link::from_message).try_collect().await.context(|| "list links".to_owned())
@@ -145,7 +145,7 @@ impl Links {
         self.modify(LinkUnspec::new_with_name(name).up().build(), || format!("set {name} up")).await
     }
 
-    /// Takes a link down. Its addresses stay, the routes through it are deleted.
+    /// Brings a link down. The kernel keeps its addresses but deletes its routes.
     pub async fn set_down(&self, name: &str) -> Result<()> {
         let message = LinkUnspec::new_with_name(name).down().build();
         self.modify(message, || format!("set {name} down")).await
@@ -154,17 +154,17 @@ impl Links {
     /// Sets the MTU of a link.
     pub(crate) async fn set_mtu(&self, name: &str, mtu: u32) -> Result<()> {
         let message = LinkUnspec::new_with_name(name).mtu(mtu).build();
-        self.modify(message, || format!("set the MTU of {name} to {mtu}")).await
+        self.modify(message, || format!("set MTU of {name} to {mtu}")).await
     }
 
-    /// Sets the hardware address and the MTU of a link, and brings it up.
+    /// Sets the MAC address and MTU of a link and brings it up.
     pub(crate) async fn configure(&self, name: &str, mac: Mac, mtu: u32) -> Result<()> {
         let message =
             with_mac_and_mtu(LinkUnspec::new_with_name(name), Some(mac), Some(mtu)).up().build();
-        self.modify(message, || format!("set up link {name}")).await
+        self.modify(message, || format!("configure link {name}")).await
     }
 
-    /// Waits until a link that is up carries packets. An end of a pair that came up before its peer drops them until the
+    /// Waits until a link is operationally up. A veth end that was brought up before its peer drops packets until the
     /// kernel's link watcher has run.
     pub async fn wait_ready(&self, name: &str) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
@@ -173,10 +173,10 @@ impl Links {
             }
             tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
-        Err(NetError::kernel(format!("wait for the carrier of link {name}"), nix::Error::ETIMEDOUT))
+        Err(NetError::kernel(format!("wait for carrier on link {name}"), nix::Error::ETIMEDOUT))
     }
 
-    /// Makes a bridge and brings it up; returns its index.
+    /// Creates a bridge, brings it up and returns its index.
     pub async fn add_bridge(&self, name: &str) -> Result<u32> {
         validate_name(name)?;
         let request = self.add(LinkBridge::new(name).up().build(), || format!("add bridge {name}"));
@@ -187,10 +187,11 @@ impl Links {
         self.index(name).await
     }
 
-    /// Makes a pair of links, and replaces one with the same name for the near end. Returns the index of the near end.
+    /// Creates a veth pair, replacing any existing link with the local end's name. Returns the index of the local end.
     ///
-    /// The near end is up. The far end is not, as the kernel cannot bring it up before the pair is complete: bring it up in its
-    /// namespace, and call [`Links::wait_ready`] for the near end, or the first packets are lost.
+    /// Only the local end is brought up, because the kernel cannot bring up the peer before the pair is complete. The
+    /// caller must bring the peer up in its namespace and then call [`Links::wait_ready`] for the local end. Otherwise
+    /// the first packets are dropped.
     pub async fn add_veth(&self, veth: &Veth<'_>) -> Result<u32> {
         validate_name(veth.name)?;
         validate_name(veth.peer)?;
@@ -205,8 +206,8 @@ impl Links {
         self.index(veth.name).await
     }
 
-    /// Makes a VXLAN device in the namespace `target`. Fails when the name is taken there, or when the VNI is in use on this
-    /// port in this namespace.
+    /// Creates a VXLAN device in the `target` namespace. Fails if the name already exists in `target`, or if the VNI is
+    /// already in use on the same port in this namespace.
     pub(crate) async fn add_vxlan(
         &self,
         name: &str,
@@ -224,7 +225,7 @@ impl Links {
         self.add(message.build(), operation).await
     }
 
-    /// Makes a macvlan device of the link `parent` in the namespace `target`. It is still down.
+    /// Creates a macvlan device on `parent` in the `target` namespace. The device is left down.
     pub(crate) async fn add_macvlan(
         &self,
         name: &str,
@@ -238,7 +239,7 @@ impl Links {
         self.add(message.setns_by_fd(target.raw_fd()).build(), operation).await
     }
 
-    /// Deletes a link, if it is there. The kernel takes about 40 ms for a veth.
+    /// Deletes a link if it exists. Deleting a veth takes about 40 ms.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let Some(link) = self.find(name).await? else { return Ok(()) };
         let result = self.handle.link().del(link.index).execute().await;
@@ -248,13 +249,14 @@ impl Links {
         }
     }
 
-    /// Gives a link an address, unless it has it.
+    /// Adds an address to a link unless it is already assigned.
     pub async fn add_address(&self, name: &str, address: IpAddr, prefix: u8) -> Result<()> {
         let index = self.index(name).await?;
         self.add_address_by_index(index, address, prefix, false).await
     }
 
-    /// Like [`Links::add_address`], by the link's index. `bare` leaves out the route to the address's own subnet.
+    /// Like [`Links::add_address`], but takes a link index. If `no_prefix_route` is set, the kernel does not add a route
+    /// to the address's subnet.
     pub(crate) async fn add_address_by_index(
         &self,
         index: u32,
@@ -266,7 +268,7 @@ impl Links {
         if no_prefix_route {
             let mut flags = AddressFlags::Noprefixroute;
             if address.is_ipv6() {
-                // The managers give each address to one container only, so there is no duplicate to detect.
+                // The managers allocate unique addresses, so duplicate address detection is unnecessary.
                 flags |= AddressFlags::Nodad;
             }
             request.message_mut().attributes.push(AddressAttribute::Flags(flags));
@@ -274,7 +276,7 @@ impl Links {
         request.execute().await.context(|| format!("add address {address}/{prefix}"))
     }
 
-    /// Gives a link an address without a route. Returns whether it was missing.
+    /// Adds an address to a link without a prefix route. Returns whether the address was missing.
     pub(crate) async fn ensure_address(&self, link: u32, address: Ipv4Addr) -> Result<bool> {
         let mut request = self.handle.address().add(link, IpAddr::V4(address), 32);
         let flags = AddressAttribute::Flags(AddressFlags::Noprefixroute);
@@ -285,7 +287,7 @@ impl Links {
         }
     }
 
-    /// Removes an address from a link, if it is there.
+    /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> Result<()> {
         let message =
             AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32).build();
@@ -296,7 +298,7 @@ impl Links {
         }
     }
 
-    /// IPv4 addresses of the namespace, as (link index, address).
+    /// Lists the IPv4 addresses in the namespace as `(link index, address)` pairs.
     pub(crate) async fn addresses(&self) -> Result<Vec<(u32, Ipv4Addr)>> {
         let dump = self.handle.address().get().execute().map_ok(|message| {
             let local = message.attributes.iter().find_map(|attribute| match attribute {
@@ -309,7 +311,7 @@ impl Links {
         Ok(entries.into_iter().flatten().collect())
     }
 
-    /// Index of a link that must exist.
+    /// Returns the index of a link. Fails with `ENODEV` if the link does not exist.
     pub async fn index(&self, name: &str) -> Result<u32> {
         let link = self.find(name).await?;
         let missing = || NetError::kernel(format!("look up link {name}"), nix::Error::ENODEV);
@@ -326,7 +328,7 @@ impl Links {
         self.send(RouteNetlinkMessage::NewLink(message), flags, operation).await
     }
 
-    /// Sends one request and waits for the kernel's acknowledgement.
+    /// Sends a request and waits for the kernel's acknowledgment.
     async fn send(
         &self,
         message: RouteNetlinkMessage,
@@ -420,7 +422,8 @@ fn validate_name(name: &str) -> Result<()> {
     let is_valid = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
     if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(is_valid) {
         return Err(NetError::Invalid(format!(
-            "link name {name:?} is not 1 to {NAME_MAX} plain characters"
+            "invalid link name {name:?}: expected 1 to {NAME_MAX} visible ASCII characters \
+             other than '/' and ':'"
         )));
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Encodes and decodes netlink messages, and sends them over a socket. It is used where the netlink library has nothing
-//! (netfilter) or is slow (thousands of routes), and knows nothing of what the messages are about.
+//! Generic netlink message encoding, decoding and socket I/O. Used if the netlink library has no support (netfilter) or
+//! is too slow (thousands of routes).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -15,29 +15,30 @@ use nix::sys::socket::{
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 
-// Size of `struct nlmsghdr`, and the offsets of its fields.
+// Size and field offsets of `struct nlmsghdr`.
 const HEADER_LEN: usize = 16;
 const LENGTH_OFFSET: usize = 0;
 const TYPE_OFFSET: usize = 4;
 const FLAGS_OFFSET: usize = 6;
 const SEQUENCE_OFFSET: usize = 8;
-/// Size of `struct nfgenmsg`, which netfilter's messages have after it.
+/// Size of `struct nfgenmsg`, which follows the netlink header in netfilter messages.
 const NETFILTER_HEADER_LEN: usize = 4;
-/// Size of a socket's send buffer. A transaction of nftables is one datagram: this has room for some 20,000 services.
+/// Socket send buffer size in bytes. An nftables transaction must fit in a single datagram; this is enough for about
+/// 20,000 services.
 const SEND_BUFFER_SIZE: usize = 32 << 20;
-/// Size of the buffer for answers: the kernel sends at most 32 KiB of a list at a time.
+/// Receive buffer size in bytes. The kernel sends dumps in chunks of at most 32 KiB.
 const RECV_BUFFER_SIZE: usize = 64 << 10;
 
-/// A growing sequence of messages or attributes.
+/// A growable buffer of encoded messages or attributes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffer(Vec<u8>);
 
-/// A netlink socket of one namespace. Calls block for the kernel's work only.
+/// A netlink socket bound to a namespace. Calls block only while the kernel processes the request.
 #[derive(Debug)]
 pub(crate) struct Socket(OwnedFd);
 
 impl Buffer {
-    /// Appends a netfilter message. `header` is its family and resource, and `body` writes its attributes.
+    /// Appends a netfilter message. `header` contains the family and resource ID, and `body` writes the attributes.
     pub fn netfilter_message(
         &mut self,
         kind: u16,
@@ -73,7 +74,7 @@ impl Buffer {
         self.0[length_offset..length_offset + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
-    /// Gives the message that begins at `start` this sequence number, and requests its acknowledgement.
+    /// Sets the sequence number of the message at offset `start` and requests an acknowledgment for it.
     pub fn finish(&mut self, start: usize, sequence: u32) {
         let flags = start + FLAGS_OFFSET;
         let old = u16::from_ne_bytes([self.0[flags], self.0[flags + 1]]);
@@ -100,7 +101,7 @@ impl Buffer {
         self.pad();
     }
 
-    /// Appends a 32-bit number in network order, as nftables have it.
+    /// Appends a 32-bit attribute in network byte order, as required by nftables.
     pub fn be32(&mut self, kind: u16, value: u32) {
         self.attribute(kind, &value.to_be_bytes());
     }
@@ -131,13 +132,13 @@ impl Buffer {
 }
 
 impl Socket {
-    /// Opens a netfilter socket inside the namespace.
+    /// Opens a netfilter socket in `ns`.
     pub async fn netfilter(ns: &NetNs) -> Result<Self> {
         let open = || Self::open_here(SockProtocol::NetlinkNetFilter);
-        ns.run(open).await?.context(|| "open a netfilter socket".to_owned())
+        ns.run(open).await?.context(|| "open netfilter socket".to_owned())
     }
 
-    /// Opens a socket in the namespace of the calling thread.
+    /// Opens a socket in the calling thread's namespace.
     pub fn open_here(protocol: SockProtocol) -> nix::Result<Self> {
         let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
         let socket = socket(AddressFamily::Netlink, raw, cloexec, protocol)?;
@@ -150,8 +151,8 @@ impl Socket {
         Ok(())
     }
 
-    /// Receives until the request with the sequence number `last` is answered. Gives the body of every message to `each`.
-    /// Returns the first error that the kernel reported for any request.
+    /// Receives messages until the request with sequence number `last` completes, and passes each message body to
+    /// `callback`. Returns the first error that the kernel reported for any request.
     pub fn receive(&self, last: u32, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
         let mut first_error = None;
         let mut buffer = vec![0; RECV_BUFFER_SIZE];
@@ -179,7 +180,7 @@ impl Socket {
         }
     }
 
-    /// Sends one netfilter request and returns the attributes of its answer, which are empty if there is none.
+    /// Sends a netfilter request and returns the attributes of the response, or an empty vector if there is no response.
     pub fn query(&self, request: &Buffer, sequence: u32) -> io::Result<Vec<u8>> {
         let mut response = Vec::new();
         self.send(request)?;
@@ -188,20 +189,20 @@ impl Socket {
     }
 }
 
-/// Runs blocking work outside of the runtime's threads.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     let joined = tokio::task::spawn_blocking(work).await;
-    joined.map_err(|error| NetError::kernel("netfilter work", io::Error::other(error)))
+    joined.map_err(|error| NetError::kernel("run netfilter task", io::Error::other(error)))
 }
 
-/// The attributes of a netfilter message, from its body.
+/// Returns the attributes in a netfilter message body.
 pub(crate) fn netfilter_payload(body: &[u8]) -> &[u8] {
     body.get(NETFILTER_HEADER_LEN..).unwrap_or_default()
 }
 
-/// Splits the attributes of a message (without its headers) or of a nested attribute.
+/// Iterates over the attributes of a message (without headers) or a nested attribute.
 pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let head = bytes.get(..4)?;

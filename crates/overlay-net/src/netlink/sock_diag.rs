@@ -1,5 +1,5 @@
-//! TCP and UDP sockets of the calling thread's namespace, by sock_diag(7). The kernel's tables in `/proc/net` take longer, up
-//! to a hundred times for listening sockets, as they go through the connections of the whole machine.
+//! Lists the TCP and UDP sockets in the calling thread's namespace using sock_diag(7). Reading `/proc/net` is slower (up
+//! to 100 times for listening sockets) because it iterates over every connection on the machine.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,7 +9,7 @@ use nix::sys::socket::SockProtocol;
 use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket};
 
-// Numbers that the `libc` crate lacks (linux/sock_diag.h, net/tcp_states.h).
+// Constants missing from the `libc` crate (linux/sock_diag.h, net/tcp_states.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const TCP_SYN_SENT: u8 = 2;
 const TCP_SYN_RECV: u8 = 3;
@@ -19,23 +19,23 @@ const TCP_LISTEN: u8 = 10;
 
 const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
-/// An empty `struct inet_diag_sockid`: the request is for all sockets.
+/// An empty `struct inet_diag_sockid`, which matches all sockets.
 const ANY_SOCKET: [u8; 48] = [0; 48];
 // Offsets in `struct inet_diag_msg`.
 const SOURCE_RANGE: std::ops::Range<usize> = 8..24;
 const RECV_QUEUE_OFFSET: usize = 56;
 const SEND_QUEUE_OFFSET: usize = 60;
 
-/// The state of a connection.
+/// TCP socket state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TcpState {
-    /// The other end has not answered yet.
+    /// A SYN was sent and the peer has not responded yet.
     SynSent,
-    /// A client was answered and has not confirmed that yet.
+    /// A SYN-ACK was sent and the client has not acknowledged it yet.
     SynReceived,
-    /// The other end has closed its half.
+    /// The peer has closed its side of the connection.
     CloseWait,
-    /// The socket waits for clients.
+    /// The socket is listening for connections.
     Listen,
     /// Any other state.
     Other,
@@ -44,33 +44,34 @@ pub enum TcpState {
 /// A TCP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TcpSocket {
-    /// The address of this end.
+    /// Local address.
     pub local: SocketAddr,
     pub state: TcpState,
-    /// Bytes that the program has not read; the end of the connection counts as one. Has another meaning for listening sockets.
+    /// Bytes that the application has not read yet, including one for a received FIN. Has a different meaning for
+    /// listening sockets.
     pub unread: u32,
-    /// Bytes that the other end has not acknowledged. Has another meaning for listening sockets.
+    /// Bytes that the peer has not acknowledged yet. Has a different meaning for listening sockets.
     pub unsent: u32,
 }
 
-/// Sockets that wait for clients.
+/// Lists the listening TCP sockets.
 pub fn listening() -> Result<Vec<TcpSocket>> {
     list(libc::IPPROTO_TCP, 1 << TCP_LISTEN)
 }
 
-/// Sockets in all other states.
+/// Lists the TCP sockets in any state other than listening.
 pub fn connected() -> Result<Vec<TcpSocket>> {
     list(libc::IPPROTO_TCP, !(1 << TCP_LISTEN))
 }
 
-/// The addresses of UDP sockets that take datagrams from anybody.
+/// Returns the local addresses of unconnected UDP sockets.
 pub fn bound_udp() -> Result<Vec<SocketAddr>> {
-    // The kernel describes them as it does TCP's, and calls those closed that are not connected.
+    // The kernel reports UDP sockets with TCP states. Unconnected sockets are in `TCP_CLOSE`.
     let sockets = list(libc::IPPROTO_UDP, 1 << TCP_CLOSE)?;
     Ok(sockets.into_iter().map(|socket| socket.local).collect())
 }
 
-/// Sockets of a protocol in any of these states, which have a bit each.
+/// Lists the sockets of `protocol` that match the `states` bitmask.
 fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
     let mut sockets = Vec::new();
     let mut query = || {
@@ -91,7 +92,7 @@ fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
     Ok(sockets)
 }
 
-/// Reads a `struct inet_diag_msg`.
+/// Parses a `struct inet_diag_msg`.
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let [family, state, _, _, high, low] = *body.first_chunk()?;
     let address = body.get(SOURCE_RANGE)?;
@@ -131,7 +132,7 @@ mod tests {
         assert!(!bound_udp().unwrap().contains(&local));
     }
 
-    /// Of either address family, in a namespace that may have other sockets.
+    /// Covers both address families and tolerates unrelated sockets in the namespace.
     #[test]
     fn reports_listeners_and_unread_bytes() {
         let ipv4 = TcpListener::bind("127.0.0.1:0").unwrap();

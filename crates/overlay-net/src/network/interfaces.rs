@@ -1,4 +1,4 @@
-//! The interfaces of a network's namespace that routes lead to.
+//! Interfaces in a network's namespace that are used as route targets.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -7,23 +7,23 @@ use crate::naming;
 use crate::netlink::link::Mac;
 use crate::table::Attachment;
 
-/// Interfaces by their indexes.
+/// Interface indexes of a network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interfaces {
-    /// The link to the other nodes.
+    /// Link to the other nodes.
     pub vxlan: Option<u32>,
     pub uplink: Option<Uplink>,
-    /// The containers of this node, by their addresses.
+    /// Local containers, keyed by address.
     pub containers: BTreeMap<Ipv4Addr, LocalEndpointLink>,
 }
 
-/// A container of this node as its network reaches it.
+/// The network-side link and addresses of a local container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalEndpointLink {
-    /// The network's end of its link.
+    /// Index of the network-side end of the veth pair.
     pub link: u32,
     pub mac: Mac,
-    /// Addresses beside the one that it is known by.
+    /// Secondary addresses.
     pub extra: Vec<IpAddr>,
 }
 
@@ -34,10 +34,10 @@ impl LocalEndpointLink {
     }
 }
 
-/// The network's end of its uplink.
+/// The network-side end of the uplink.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Uplink {
     pub index: u32,
-    /// Address of the host's end.
+    /// Address of the host-side end.
     pub gateway: Ipv4Addr,
 }

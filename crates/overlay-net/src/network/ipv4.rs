@@ -1,4 +1,4 @@
-//! The IPv4 routes and neighbours that a network's namespace should have. Pure.
+//! Computes the desired IPv4 routes and neighbor entries of a network's namespace. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,19 +10,20 @@ use crate::naming;
 use crate::netlink::link::{Neighbor, Route};
 use crate::table::{NetworkTable, RemoteEndpoint};
 
-/// Routes, neighbours and forwarding entries.
+/// IPv4 routes, neighbor entries and forwarding entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ipv4Routing {
     pub routes: BTreeMap<Ipv4Net, Route>,
-    /// With the index of the interface.
+    /// Entries paired with their interface index.
     pub neighbors: BTreeSet<(u32, Neighbor)>,
 }
 
 impl Ipv4Routing {
-    /// What the table asks for. A container that is on this node, and by an old table also on another, is on this one.
+    /// Computes the desired routing for `table`. A local container takes precedence over a stale table entry that
+    /// assigns its address to another node.
     pub fn desired(table: &NetworkTable, interfaces: &Interfaces) -> Self {
         let mut desired = Self::default();
-        // An address that nobody has is rejected at once, and never leaves by the uplink.
+        // Reject unassigned addresses immediately so that they are never routed through the uplink.
         for subnet in table.subnets() {
             desired.routes.insert(subnet.trunc(), Route::Unreachable);
         }
@@ -39,7 +40,7 @@ impl Ipv4Routing {
         desired
     }
 
-    /// Adds the other nodes and their containers, on the link to them.
+    /// Adds entries for the other nodes and their containers via `link`.
     fn add_nodes(&mut self, table: &NetworkTable, link: u32) {
         for peer in &table.peers {
             let IpAddr::V4(node) = peer.underlay else { continue };
@@ -54,13 +55,13 @@ impl Ipv4Routing {
             let gateway = endpoint.node_address;
             (Ipv4Net::from(endpoint.address), Route::Via { gateway, link })
         };
-        // Collecting sorts them once, which is faster than inserting one by one: there may be very many.
+        // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
         let mut routes: BTreeMap<_, _> = table.endpoints.iter().map(route).collect();
         routes.append(&mut self.routes);
         self.routes = routes;
     }
 
-    /// Adds a container of this node, on its link.
+    /// Adds the routes and neighbor entries of a local container.
     pub fn add_container(&mut self, address: Ipv4Addr, local_link: &LocalEndpointLink) {
         let LocalEndpointLink { link, mac, ref extra } = *local_link;
         for address in [address].into_iter().chain(ipv4_addresses(extra)) {
@@ -69,7 +70,7 @@ impl Ipv4Routing {
         }
     }
 
-    /// Leaves out the routes to a container, which go with its link.
+    /// Removes a container's routes from this set. The kernel deletes them together with the link.
     pub fn remove_container(&mut self, address: Ipv4Addr, extra: &[IpAddr]) {
         for address in [address].into_iter().chain(ipv4_addresses(extra)) {
             self.routes.remove(&Ipv4Net::from(address));

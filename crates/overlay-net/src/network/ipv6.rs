@@ -1,5 +1,6 @@
-//! The IPv6 addresses, routes and neighbours of a network: the same as for IPv4, with the addresses that follow from the IPv4
-//! ones. All neighbours are known beforehand, so there is neither neighbour discovery nor duplicate address detection.
+//! IPv6 addresses, routes and neighbor entries of a network. These mirror the IPv4 state, with addresses derived from
+//! the IPv4 addresses. All neighbor entries are static, so neighbor discovery and duplicate address detection are not
+//! used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,16 +16,16 @@ use crate::naming;
 use crate::netlink::link::{Neighbor6, Route6};
 use crate::table::{Ipv6Subnet, NetworkTable, RemoteEndpoint};
 
-/// Routes and neighbours.
+/// IPv6 routes and neighbor entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ipv6Routing {
     pub routes: BTreeMap<Ipv6Net, Route6>,
-    /// With the index of the interface.
+    /// Entries paired with their interface index.
     neighbors: BTreeSet<(u32, Neighbor6)>,
 }
 
 impl Ipv6Routing {
-    /// What the table asks for.
+    /// Computes the desired routing for `table`.
     pub fn desired(table: &NetworkTable, subnet: Ipv6Subnet, interfaces: &Interfaces) -> Self {
         let mut desired = Self::default();
         desired.routes.insert(subnet.subnet.trunc(), Route6::Unreachable);
@@ -37,7 +38,7 @@ impl Ipv6Routing {
         desired
     }
 
-    /// Adds the other nodes and their containers, on the link to them.
+    /// Adds entries for the other nodes and their containers via `link`.
     fn add_nodes(&mut self, table: &NetworkTable, subnet: Ipv6Subnet, link: u32) {
         for peer in &table.peers {
             let address = subnet.derive_address(peer.node_address);
@@ -49,13 +50,13 @@ impl Ipv6Routing {
             let gateway = subnet.derive_address(endpoint.node_address);
             (Ipv6Net::from(subnet.derive_address(endpoint.address)), Route6::Via { gateway, link })
         };
-        // Collecting sorts them once, which is faster than inserting one by one: there may be very many.
+        // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
         let mut routes: BTreeMap<_, _> = table.endpoints.iter().map(route).collect();
         routes.append(&mut self.routes);
         self.routes = routes;
     }
 
-    /// Adds a container of this node, on its link.
+    /// Adds the routes and neighbor entries of a local container.
     pub fn add_container(
         &mut self,
         subnet: Ipv6Subnet,
@@ -69,7 +70,7 @@ impl Ipv6Routing {
         }
     }
 
-    /// Leaves out the routes to a container, which go with its link.
+    /// Removes a container's routes from this set. The kernel deletes them together with the link.
     pub fn remove_container(&mut self, subnet: Ipv6Subnet, address: Ipv4Addr, extra: &[IpAddr]) {
         for address in ipv6_addresses(subnet, address, extra) {
             self.routes.remove(&Ipv6Net::from(address));
@@ -77,7 +78,7 @@ impl Ipv6Routing {
     }
 }
 
-/// The address that follows from the IPv4 one, and those that the container was given beside it.
+/// Returns the IPv6 address derived from `address`, followed by the secondary IPv6 addresses.
 fn ipv6_addresses(
     subnet: Ipv6Subnet,
     address: Ipv4Addr,
@@ -91,11 +92,11 @@ fn ipv6_addresses(
 }
 
 impl Network {
-    /// Reads routes and neighbours from the kernel.
+    /// Reads the routes and neighbor entries from the kernel.
     pub(super) async fn read_ipv6_routing(&self) -> Result<Ipv6Routing> {
         let neighbors = self.links.neighbors6().await?.into_iter().collect();
         let mut routes = self.links.routes6().await?;
-        // The kernel makes routes for the addresses on lo itself.
+        // The kernel manages the routes for addresses on `lo`.
         for address in self.record.ipv6.iter().flat_map(|subnet| self.local_ipv6_addresses(*subnet))
         {
             routes.remove(&Ipv6Net::from(address));
@@ -103,7 +104,7 @@ impl Network {
         Ok(Ipv6Routing { routes, neighbors })
     }
 
-    /// Adds missing routes and neighbours, and corrects wrong routes.
+    /// Adds missing routes and neighbor entries and replaces incorrect routes.
     pub(super) async fn add_ipv6_routing(
         &self,
         current: &Ipv6Routing,
@@ -123,7 +124,7 @@ impl Network {
         Ok(())
     }
 
-    /// Deletes routes and neighbours that are not wanted any more.
+    /// Deletes stale routes and neighbor entries.
     pub(super) async fn remove_stale_ipv6_routing(
         &self,
         old: &Ipv6Routing,
@@ -144,12 +145,12 @@ impl Network {
         Ok(())
     }
 
-    /// The addresses of the gateway and of this node.
+    /// Returns the gateway and node addresses.
     fn local_ipv6_addresses(&self, subnet: Ipv6Subnet) -> [Ipv6Addr; 2] {
         [subnet.gateway, subnet.derive_address(self.record.node_address)]
     }
 
-    /// Makes the addresses of the gateway and of this node the only ones of `lo`.
+    /// Assigns the gateway and node addresses to `lo` and removes stale addresses.
     pub(super) async fn sync_ipv6_addresses(
         &self,
         subnet: Ipv6Subnet,

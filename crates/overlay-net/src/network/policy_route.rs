@@ -1,6 +1,6 @@
-//! Policy routes of the ingress network: replies that are marked with the zone of their connection return to the node, or to the
-//! host, that the request came from, whatever the client's address is. Pure. The rules that give the zones are in
-//! `crate::rules::network::ingress`.
+//! Computes the policy routes of the ingress network. Replies are marked with their connection's conntrack zone and
+//! routed back to the node or host that forwarded the request, regardless of the client address. The zones are assigned
+//! by the rules in `crate::rules::network::ingress`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,8 +11,8 @@ use crate::netlink::link::{Mac, PolicyRoutes, Route, Selector};
 use crate::rules::network::UPLINK_ZONE;
 use crate::table::NetworkTable;
 
-/// The zone of a node: the position of its address in all subnets of the network, one after the other. It stays the same when the
-/// network is given another subnet.
+/// Returns the conntrack zone of a node: the offset of its address within the network's concatenated subnets. The zone
+/// does not change when a subnet is added.
 fn zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
     let mut offset = 0;
     for subnet in table.subnets() {
@@ -22,11 +22,11 @@ fn zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
         }
         offset += subnet.broadcast().to_bits() - subnet.network().to_bits() + 1;
     }
-    // The ingress network has no more addresses than 16 bits count, which its table's check ensures.
+    // Table validation limits the ingress network to 65,536 addresses.
     offset as u16
 }
 
-/// The zones of the other nodes, by their hardware addresses. Empty for any network but the ingress network.
+/// Returns the zones of the other nodes, keyed by MAC address. Empty except for the ingress network.
 pub(crate) fn zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     if !table.ingress {
         return BTreeMap::new();
@@ -35,7 +35,7 @@ pub(crate) fn zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     table.peers.iter().map(|peer| entry(peer.node_address)).collect()
 }
 
-/// The policy routes that the table asks for. Empty for any network but the ingress network.
+/// Returns the desired policy routes for `table`. Empty except for the ingress network.
 pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> PolicyRoutes {
     let mut routes = PolicyRoutes::new();
     if !table.ingress {
@@ -78,6 +78,6 @@ mod tests {
         assert_eq!(routes[&Selector::Mark(3)], Some(Route::Via { gateway, link: 3 }));
         assert_eq!(zones(&ingress)[&naming::node_mac(gateway)], 3);
         let wide = NetworkTable { subnet: "10.0.0.0/15".parse().unwrap(), ..ingress };
-        assert!(wide.validate().unwrap_err().to_string().contains("65536 are the most"));
+        assert!(wide.validate().unwrap_err().to_string().contains("maximum is 65536"));
     }
 }

@@ -1,7 +1,7 @@
-//! All that leads packets through a network's namespace: routes, neighbours, forwarding entries and policy routes.
+//! Routing state of a network's namespace: routes, neighbor entries, forwarding entries and policy routes.
 //!
-//! What is wanted follows from the network's table. What is there is read from the kernel, or remembered from the last change, as
-//! long as that was successful. The same steps turn either into what is wanted.
+//! The desired state is derived from the network table. The current state is read from the kernel, or cached from the
+//! last update if that update succeeded. The same reconciliation steps apply in both cases.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -19,32 +19,32 @@ use crate::map_diff::differences;
 use crate::netlink::link::{Neighbor, PolicyRoutes, Route, Route6};
 use crate::table::{Ipv6Subnet, NetworkTable};
 
-/// All routing of a namespace.
+/// Complete routing state of a namespace.
 #[derive(Debug)]
 pub(crate) struct Routing {
     ipv4: Ipv4Routing,
-    /// Of networks that have IPv6.
+    /// Set only for IPv6-enabled networks.
     ipv6: Option<Ipv6Routing>,
     policy_routes: PolicyRoutes,
 }
 
-/// What the last successful change has left in the kernel.
+/// Kernel state after the last successful update.
 #[derive(Debug)]
 pub(crate) struct KernelState {
     pub interfaces: Interfaces,
     pub routing: Routing,
 }
 
-/// What a change has replaced, and is still to be removed.
+/// State that was superseded by an update and is pending removal.
 #[derive(Debug)]
 pub(crate) struct Replaced {
     pub routing: Routing,
-    /// Backends that are gone, whether or not a route led to them.
+    /// Removed backends, whether or not they had a route.
     pub backends: Vec<Ipv4Addr>,
 }
 
 impl Routing {
-    /// What the table asks for.
+    /// Computes the desired routing for `table`.
     pub fn desired(
         table: &NetworkTable,
         ipv6: Option<Ipv6Subnet>,
@@ -57,7 +57,7 @@ impl Routing {
         }
     }
 
-    /// Leaves out routes that lead to these interfaces.
+    /// Removes the routes through `links` from this set.
     pub fn exclude_links(&mut self, links: &BTreeSet<u32>) {
         let keep = |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
         self.ipv4.routes.retain(|_, route| keep(route));
@@ -69,7 +69,7 @@ impl Routing {
 }
 
 impl Network {
-    /// Notes that a container was attached, and that its routes were made.
+    /// Updates the cached state after a container was attached and its routes were created.
     pub fn record_attached(&mut self, address: Ipv4Addr, local_link: LocalEndpointLink) {
         let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
         routing.ipv4.add_container(address, &local_link);
@@ -79,7 +79,7 @@ impl Network {
         interfaces.containers.insert(address, local_link);
     }
 
-    /// Notes that a container is detached: its routes go with its interface.
+    /// Updates the cached state after a container was detached. The kernel deletes its routes together with the interface.
     pub fn record_detached(&mut self, address: Ipv4Addr) {
         let Some(KernelState { interfaces, routing }) = &mut self.state else { return };
         let local_link = interfaces.containers.remove(&address);
@@ -90,7 +90,7 @@ impl Network {
         }
     }
 
-    /// Reads the routing from the kernel.
+    /// Reads the routing state from the kernel.
     pub(super) async fn read_routing(&self) -> Result<Routing> {
         let mut neighbors: BTreeSet<_> = self.links.neighbors().await?.into_iter().collect();
         neighbors.extend(self.links.fdb().await?);
@@ -107,7 +107,7 @@ impl Network {
         Ok(Routing { ipv4: Ipv4Routing { routes, neighbors }, ipv6, policy_routes })
     }
 
-    /// Adds what is missing of the wanted routing, and corrects what leads elsewhere.
+    /// Adds missing routing entries and replaces incorrect ones.
     pub(super) async fn add_routing(
         &self,
         current: &Routing,
@@ -126,10 +126,10 @@ impl Network {
         Ok(())
     }
 
-    /// Removes what a change has replaced: first the connections of endpoints that are gone, then what led to them.
+    /// Removes superseded state: first the conntrack entries of removed endpoints, then their routes.
     ///
-    /// The rules must not send anybody there any more. In any other order, a connection that is just being opened would find no
-    /// route and be rejected, though other backends take it.
+    /// The rules must already have stopped selecting these endpoints. In any other order, a connection that is being
+    /// established would find no route and be rejected even though other backends are available.
     pub async fn remove_replaced(
         &self,
         old: Replaced,

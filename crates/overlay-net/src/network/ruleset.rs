@@ -1,4 +1,4 @@
-//! What the rules of one network depend on, from its table and from what the whole node has published. Pure.
+//! Computes a network's rules from its table and the node's published ports. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,17 +10,17 @@ use crate::rules::network::{Backends, Base, Frontend, NetworkRules};
 use crate::table::{IngressPort, NODE_PREFIX, NetworkTable, Protocol, Vip};
 use crate::uplink;
 
-/// What the whole node contributes to the rules of one network.
+/// Node-wide inputs to a network's rules.
 pub(crate) struct NodeRuleInputs<'a> {
-    /// Ports that the cluster publishes.
+    /// Ports published through the routing mesh.
     pub ingress: &'a [IngressPort],
-    /// Ports that the host publishes for single containers.
+    /// Ports published on the host for individual containers.
     pub ports: Vec<&'a BoundPort>,
-    /// Containers of the ingress network that may not begin connections to the outside.
+    /// Containers on the ingress network that may not initiate outbound connections.
     pub internal: BTreeSet<Ipv4Addr>,
 }
 
-/// The rules of a network.
+/// Builds the rules for a network.
 pub(crate) fn ruleset(
     record: &NetworkRecord,
     table: &NetworkTable,
@@ -53,7 +53,7 @@ fn service(vip: &Vip) -> (Frontend, Backends) {
     (Frontend::Vip(vip.address), Backends { addresses, port: None, balance })
 }
 
-/// Published ports have the backends of their service's virtual address.
+/// Maps each published port to the backends of its service's virtual IP.
 fn ingress_services(
     table: &NetworkTable,
     ports: &[IngressPort],
@@ -71,8 +71,8 @@ fn ingress_services(
     inner_ports(ports).into_iter().map(service).collect()
 }
 
-/// For each published port the one at the ingress network's end of the uplink that stands for it: the same number, unless that
-/// is also published on another address of the host.
+/// Assigns each published port an inner port on the ingress network's end of the uplink. The inner port equals the
+/// published port, unless the same number is also published on another host address.
 pub(crate) fn inner_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
     let mut used: BTreeSet<(Protocol, u16)> =
         ports.iter().map(|port| (port.protocol, port.published)).collect();

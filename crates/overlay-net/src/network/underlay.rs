@@ -1,5 +1,5 @@
-//! The underlay: the hosts' own network between the nodes. Finds how large packets may be on the routes that tunnels take. What
-//! was looked up is kept for a moment, as it is needed for each network.
+//! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes. Results are cached
+//! briefly because every network needs them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,16 +12,16 @@ use crate::error::{NetError, Result};
 use crate::netlink::link::{Link, Links};
 use crate::table::{NetworkTable, Peer};
 
-/// How long the host's links are not read again: less than the time between two repairs.
+/// Lifetime of the cached host links. Shorter than the repair interval.
 const CACHE_TTL: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(3) };
-/// The MTU that is assumed of a link without a real limit.
+/// MTU assumed for a link without a meaningful limit.
 const ETHERNET_MTU: u32 = 1500;
-/// Only the loopback interface has a larger MTU, and no other node is reached by it.
+/// Only the loopback interface has a larger MTU, and it cannot reach other nodes.
 const LOOPBACK_MTU_THRESHOLD: u32 = 65_000;
-/// Smallest MTU of a container: every host must take packets of this size.
+/// Minimum container MTU. Every IPv4 host must accept packets of this size.
 const MIN_MTU: u32 = 576;
 
-/// What packets between nodes are encapsulated in, and how many bytes that takes.
+/// Returns the name of the encapsulation between nodes and its overhead in bytes.
 pub fn encapsulation(encrypted: bool) -> (&'static str, u32) {
     if encrypted {
         ("VXLAN in WireGuard", VXLAN_OVERHEAD + WIREGUARD_OVERHEAD)
@@ -30,7 +30,7 @@ pub fn encapsulation(encrypted: bool) -> (&'static str, u32) {
     }
 }
 
-/// The underlay as this node sees it.
+/// This node's view of the underlay network.
 #[derive(Debug)]
 pub(crate) struct Underlay {
     cache: Mutex<Cache>,
@@ -42,23 +42,23 @@ struct Cache {
     address: Ipv4Addr,
     read_at: Option<Instant>,
     links: Vec<Link>,
-    /// MTU of the link that has the data-path address.
+    /// MTU of the link with the data-path address.
     mtu: u32,
-    /// Whether the host has lost the address since the start.
+    /// Whether the data-path address has been removed from the host since startup.
     is_address_lost: bool,
-    /// MTU of the routes to other nodes.
+    /// Route MTU for each peer.
     routes: BTreeMap<Ipv4Addr, u32>,
 }
 
 impl Underlay {
-    /// Fails if none of the host's links has the data-path address.
+    /// Reads the underlay state. Fails if the data-path address is not assigned to any host link.
     pub async fn open(links: &Links, address: Ipv4Addr) -> Result<Self> {
         let underlay = Self { cache: Mutex::new(Cache::new(address)) };
         underlay.mtu(links).await?;
         Ok(underlay)
     }
 
-    /// Changes the data-path address. Fails if none of the host's links has it.
+    /// Changes the data-path address. Fails if the address is not assigned to any host link.
     pub async fn set_address(&self, links: &Links, address: Ipv4Addr) -> Result<()> {
         let (mut cache, mut new) = (self.cache.lock().await, Cache::new(address));
         self.refresh(links, &mut new).await?;
@@ -66,22 +66,22 @@ impl Underlay {
         Ok(())
     }
 
-    /// MTU of the link that has the data-path address.
+    /// Returns the MTU of the link with the data-path address.
     pub async fn mtu(&self, links: &Links) -> Result<u32> {
         let mut cache = self.cache.lock().await;
         self.refresh(links, &mut cache).await?;
         Ok(cache.mtu)
     }
 
-    /// Whether the host has lost the data-path address.
+    /// Returns whether the data-path address has been removed from the host.
     pub async fn is_address_lost(&self, links: &Links) -> Result<bool> {
         let mut cache = self.cache.lock().await;
         self.refresh(links, &mut cache).await?;
         Ok(cache.is_address_lost)
     }
 
-    /// MTU of the network's containers: the requested one, or what fits on the routes to all its nodes. A requested one that does
-    /// not fit is an error when the network is new.
+    /// Returns the container MTU for a network: the requested value, or the largest value that fits the routes to all
+    /// peers. Fails if the network is new and the requested value is too large.
     pub async fn container_mtu(
         &self,
         links: &Links,
@@ -108,9 +108,9 @@ impl Underlay {
                 let destination =
                     bottleneck.map_or_else(String::new, |bottleneck| format!(" to {bottleneck}"));
                 Err(NetError::Invalid(format!(
-                    "network {name}: mtu {requested} does not fit: the underlay{destination} carries \
-                     {path_mtu} bytes, of which {encapsulation} takes {overhead}, so {max_mtu} is the \
-                     most"
+                    "invalid mtu {requested} for network {name}: the underlay MTU{destination} \
+                     is {path_mtu} bytes and {encapsulation} uses {overhead}, so the maximum is \
+                     {max_mtu}"
                 )))
             }
             requested => Ok(requested.unwrap_or(max_mtu)),
@@ -127,11 +127,13 @@ impl Underlay {
         let index = links.addresses().await?.into_iter().find_map(match_address);
         let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.read_at) {
             (Some(mtu), _) => mtu,
-            // The address may be back in a moment.
+            // The address may be reassigned shortly.
             (None, Some(_)) => cache.mtu,
             (None, None) => {
                 let address = cache.address;
-                let message = format!("data-path address {address} is on no link of this host");
+                let message = format!(
+                    "data-path address {address} is not assigned to any interface on this host"
+                );
                 return Err(NetError::Invalid(message));
             }
         };
@@ -154,13 +156,13 @@ impl Cache {
     }
 }
 
-/// The MTU of the route to the peer, or of the peer's own link if that is smaller.
+/// Returns the smaller of the route MTU to the peer and the peer's link MTU.
 async fn route_mtu(links: &Links, cache: &mut Cache, peer: &Peer) -> Result<u32> {
     let IpAddr::V4(to) = peer.underlay else { return Ok(cache.mtu) };
     let mtu = match cache.routes.get(&to) {
         Some(mtu) => *mtu,
         None => {
-            // A node without a route has no say for now.
+            // Ignore the route MTU of a peer that is currently unreachable.
             let mtu = links.lookup_route(to).await.map_or(cache.mtu, |route| {
                 let link = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
                 route.mtu.unwrap_or(link).min(link)

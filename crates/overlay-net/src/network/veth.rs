@@ -1,4 +1,4 @@
-//! The link between one container and one network: a pair of virtual Ethernet devices, with addresses and routes at both ends.
+//! The veth pair that connects a container to a network, including the addresses and routes at both ends.
 
 mod restore;
 
@@ -20,29 +20,29 @@ use crate::network::LocalEndpointLink;
 use crate::record::NetworkRecord;
 use crate::table::{Attachment, Ipv6Subnet};
 
-/// One attachment of a sandbox.
+/// A sandbox's attachment to one network.
 #[derive(Clone, Debug)]
 pub(crate) struct VethLink<'a> {
     pub network: &'a NetworkRecord,
     pub sandbox: &'a str,
-    /// Its number among the container's links.
+    /// Position among the container's interfaces.
     pub position: usize,
     pub attachment: &'a Attachment,
-    /// That of the attachment.
+    /// Primary address of the attachment.
     pub address: Ipv4Addr,
-    /// Whether the container's default route leads through it.
+    /// Whether the container's default route uses this link.
     pub default_route: bool,
 }
 
 impl VethLink<'_> {
-    /// Makes the link, and replaces one that a crash has left. `outer` is connected to the network's namespace, `inner` is the
-    /// sandbox's. Returns the index of the network's end.
+    /// Creates the veth pair, replacing any left over from a crash. `outer` is connected to the network's namespace and
+    /// `inner` is the sandbox's namespace. Returns the index of the network-side end.
     pub async fn create(&self, outer: &Links, inner: &NetNs) -> Result<u32> {
         let (network, sandbox) = (self.network.clone(), self.sandbox.to_owned());
         let attachment = self.attachment.clone();
         let Self { position, address, default_route, .. } = *self;
         let inner_ns = inner.clone();
-        // On one thread from beginning to end: the start of a container waits for it.
+        // Run all steps on one thread, because container startup blocks on them.
         let create = move || {
             let (network, sandbox, attachment) = (&network, sandbox.as_str(), &attachment);
             VethLink { network, sandbox, position, attachment, address, default_route }
@@ -63,12 +63,12 @@ impl VethLink<'_> {
         Ok(link)
     }
 
-    /// The hardware address of the container's end.
+    /// Returns the MAC address of the container-side end.
     fn mac(&self) -> Mac {
         LocalEndpointLink::new(self.attachment, self.address, 0).mac
     }
 
-    /// Adds the addresses beside the first one, and the way to them from the network.
+    /// Adds the secondary addresses and the network's routes to them.
     async fn add_extra_addresses(&self, outer: &Links, link: u32, inner: &Links) -> Result<()> {
         let (eth, mac) = (inner.index(&naming::eth(self.position)).await?, self.mac());
         for address in self.attachment.extra.iter().copied() {
@@ -88,11 +88,11 @@ impl VethLink<'_> {
         Ok(())
     }
 
-    /// The calling thread begins in the network's namespace and ends in the sandbox's.
+    /// Must be called in the network's namespace. Leaves the calling thread in the sandbox's namespace.
     fn create_here(&self, inner: &NetNs) -> Result<u32> {
         let (name, eth) = (self.name(), naming::eth(self.position));
         let operation =
-            || format!("connect sandbox {} with network {}", self.sandbox, self.network.name);
+            || format!("connect sandbox {} to network {}", self.sandbox, self.network.name);
         let outer = Socket::open_here(SockProtocol::NetlinkRoute).context(operation)?;
         let mac = self.mac();
         let mtu = self.network.mtu;
@@ -128,32 +128,32 @@ impl VethLink<'_> {
         Ok(link)
     }
 
-    /// Gives both ends the network's present MTU.
+    /// Sets both ends to the network's current MTU.
     pub async fn set_mtu(&self, outer: &Links, inner: &Links) -> Result<()> {
         inner.set_mtu(&naming::eth(self.position), self.network.mtu).await?;
         outer.set_mtu(&self.name(), self.network.mtu).await
     }
 
-    /// Whether both ends exist.
+    /// Returns whether both ends exist.
     pub async fn exists(&self, outer: &Links, inner: &NetNs) -> Result<bool> {
         let (eth, inner) = (naming::eth(self.position), Links::open(inner).await?);
         Ok(outer.find(&self.name()).await?.is_some() && inner.find(&eth).await?.is_some())
     }
 
-    /// Name of the network's end.
+    /// Returns the name of the network-side end.
     pub fn name(&self) -> String {
         naming::veth(&self.network.id, self.sandbox)
     }
 
-    /// Sets up the container's end. All packets go to the gateway, also those for the container's own subnet, so that no address
-    /// needs to be resolved. The calling thread is in the sandbox's namespace.
+    /// Configures the container-side end. All traffic, including traffic for the local subnet, is routed through the
+    /// gateway, so no address resolution is needed. Must be called in the sandbox's namespace.
     fn configure_here(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
         let batch = Batch::default().address(link, self.address, self.prefix()).up(eth);
         let batch = batch.neighbor(link, self.network.gateway, naming::ROUTER_MAC);
         batch.routes(self.routes(link)).commit_here()?;
         if self.network.ingress {
-            // Replies return this way also to clients whose address is in another network of the container.
+            // Route replies through this link even if the client address overlaps another network of the container.
             let route = Some(self.via_gateway(link));
             link::set_policy_route_here(Selector::Source(self.address), route)?;
         }
@@ -164,7 +164,7 @@ impl VethLink<'_> {
         inner.add_address_by_index(link, IpAddr::V4(self.address), self.prefix(), true).await
     }
 
-    /// Prefix length of the subnet that the address is in.
+    /// Returns the prefix length of the subnet that contains the address.
     fn prefix(&self) -> u8 {
         let mut subnets = self.network.subnets();
         let subnet = subnets.find(|s| s.contains(&self.address)).unwrap_or(self.network.subnet);
@@ -175,7 +175,8 @@ impl VethLink<'_> {
         Route::Via { gateway: self.network.gateway, link }
     }
 
-    /// The container's routes by this link. The kernel takes the others only when it knows the one to the gateway.
+    /// Returns the container's routes through this link. The gateway route is first because the kernel rejects the
+    /// remaining routes without it.
     fn routes(&self, link: u32) -> Vec<(Ipv4Net, Route)> {
         let via_gateway = self.via_gateway(link);
         let mut routes = vec![(Ipv4Net::from(self.network.gateway), Route::Link { link })];
@@ -186,13 +187,13 @@ impl VethLink<'_> {
         routes
     }
 
-    /// Sets the container's routes anew: its default route may lead through this link now.
+    /// Reapplies the container's routes, because the default route may have moved to this link.
     pub async fn set_routes(&self, inner: &Links) -> Result<()> {
         let link = inner.index(&naming::eth(self.position)).await?;
         inner.set_routes(self.routes(link)).await
     }
 
-    /// Gives the container's end its IPv6 address and the routes into its network. No IPv6 route leads out of the network.
+    /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default route is added.
     async fn configure_ipv6(&self, inner: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
         sysctl::write(inner.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
         let link = inner.index(eth).await?;

@@ -1,4 +1,4 @@
-//! Running containers join networks and leave them. Their other links keep their numbers and their connections.
+//! Connects running containers to networks and disconnects them. Their remaining links keep their names and connections.
 
 use super::{NodeNet, SandboxState, State};
 use crate::error::{NetError, Result};
@@ -8,8 +8,8 @@ use crate::record::BoundPort;
 use crate::table::{Attachment, ipv4};
 
 impl NodeNet {
-    /// Takes a sandbox out of the networks that are not in `wanted`, and records those that are new. Their links are made with
-    /// everything else that the sandbox lacks.
+    /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
+    /// created later, when the sandbox is built.
     pub(super) async fn update_attachments(
         &self,
         state: &mut State,
@@ -21,14 +21,14 @@ impl NodeNet {
         let removed: Vec<Attachment> = record.attachments().filter(is_stale).cloned().collect();
         let is_new = |attachment: &Attachment| record.attachments().all(|a| a != attachment);
         let added: Vec<Attachment> = desired.into_iter().filter(is_new).collect();
-        // An earlier update may have failed half-way: then the sandbox is not ready, and the record is saved again.
+        // If a previous update failed partway, the sandbox is not ready and the record must be saved again.
         if removed.is_empty() && added.is_empty() && *ready {
             return Ok(());
         }
         let is_used = |port: &&BoundPort| removed.iter().any(|a| a.network_id == port.network_id);
         if let Some(port) = record.ports.iter().find(is_used) {
             return Err(NetError::Invalid(format!(
-                "sandbox {id} has port {} of the host by network {}",
+                "cannot disconnect sandbox {id}: host port {} is published through network {}",
                 port.port.published, port.network_id
             )));
         }
@@ -41,10 +41,11 @@ impl NodeNet {
         self.inner.records.save_sandbox(&state.sandbox_mut(id)?.record).await
     }
 
-    /// Deletes the link, which takes 40 ms. It waits for that, so that the same link can be made again at once.
+    /// Deletes an attachment's link and waits for the deletion (about 40 ms), so that the same link can be recreated
+    /// immediately.
     async fn detach(&self, state: &mut State, id: &str, attachment: &Attachment) -> Result<()> {
         let address = ipv4("address", attachment.address)?;
-        // The links of a network that has been removed are gone already.
+        // If the network has been removed, its links no longer exist.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
             network.record_detached(address);
             let (links, flows) = (network.links.clone(), network.flows.clone());
@@ -56,13 +57,13 @@ impl NodeNet {
         sandbox.record.detach(attachment);
         sandbox.routed.remove(&attachment.network_id);
         if let Err(error) = self.restore_default_route(state, id).await {
-            // The next repair finds that the route is missing.
-            tracing::warn!(sandbox = id, %error, "could not restore a container's default route");
+            // The next repair detects the missing route.
+            tracing::warn!(sandbox = id, %error, "failed to restore container default route");
         }
         Ok(())
     }
 
-    /// Sets the default route, which may have gone with a link.
+    /// Reapplies the default route, which may have been deleted together with a link.
     async fn restore_default_route(&self, state: &State, id: &str) -> Result<()> {
         let Some(sandbox) = state.sandboxes.get(id) else { return Ok(()) };
         let (Some(ns), veths) = (&sandbox.ns, state.veths(id)?) else { return Ok(()) };
@@ -74,7 +75,7 @@ impl NodeNet {
 }
 
 impl State {
-    /// Records an attachment of a sandbox that exists already.
+    /// Records a new attachment for an existing sandbox.
     fn attach_existing(&mut self, id: &str, attachment: Attachment) -> Result<()> {
         let unknown = || NetError::UnknownSandbox(id.to_owned());
         let mut sandbox = self.sandboxes.remove(id).ok_or_else(unknown)?;

@@ -1,7 +1,7 @@
-//! What the host has that networks depend on, or must not conflict with: its data-path address, its routes, its firewall.
+//! Host configuration that networks depend on or must not conflict with: the data-path address, routes and firewall.
 //!
-//! Containers of a network that has the same addresses as something that the host reaches would not reach that. Default routes
-//! and the routes of this crate do not count.
+//! If a network overlaps a subnet that the host has a route to, its containers cannot reach that subnet. Default routes
+//! and routes created by this crate are ignored.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -16,14 +16,13 @@ use crate::netlink::link;
 use crate::netlink::link::HostRoute;
 use crate::uplink;
 
-/// Most subnets that are reported: managers keep them for each node of the cluster.
+/// Maximum number of reported subnets. The managers store this list for every node.
 const MAX_REPORTED_SUBNETS: usize = 256;
-/// Routes with a shorter prefix count as default routes: VPNs split the default route in two.
+/// Routes with a shorter prefix are treated as default routes, because VPNs often split the default route in two.
 const MIN_PREFIX_LEN: u8 = 8;
-/// If there are too many routes, the subnets with these prefix lengths that contain them are reported. There are no more than
-/// [`REPORTED_MAX`] with the last one.
+/// Prefix lengths used to aggregate subnets if there are too many. The last one yields at most [`MAX_REPORTED_SUBNETS`] subnets.
 const AGGREGATE_PREFIX_LENS: [u8; 5] = [24, 20, 16, 12, MIN_PREFIX_LEN];
-/// Loopback, link-local and multicast addresses, which have no meaning beyond the host or its links.
+/// Loopback, link-local and multicast ranges, which are only meaningful on the host or its links.
 const LOCAL_RANGES: [Ipv4Net; 3] = [
     uplink::LOOPBACK,
     Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
@@ -31,9 +30,10 @@ const LOCAL_RANGES: [Ipv4Net; 3] = [
 ];
 
 impl NodeNet {
-    /// Subnets that the host has routes to, in order, none within another. More than 256 are reported as fewer, larger ones.
+    /// Returns the subnets that the host has routes to, sorted and non-overlapping. More than 256 subnets are aggregated
+    /// into fewer, larger ones.
     pub async fn host_routes(&self) -> Result<Vec<Ipv4Net>> {
-        // All share one netlink connection, on which the kernel answers one request for a list at a time.
+        // The netlink connection is shared, and the kernel serves only one dump request at a time on it.
         let _guard = self.inner.state.lock().await;
         let links = &self.inner.host.links;
         let uplinks: BTreeSet<u32> = links
@@ -44,19 +44,19 @@ impl NodeNet {
             .map(|link| link.index)
             .collect();
         let routes = links.ns().run(link::host_routes_here).await?;
-        let routes = routes.context(|| "list the host's routes".to_owned())?;
+        let routes = routes.context(|| "list host routes".to_owned())?;
         let is_uplink_route =
             |route: &HostRoute| route.link.is_some_and(|link| uplinks.contains(&link));
         Ok(summarize_routes(routes.into_iter().filter(|route| !is_uplink_route(route))))
     }
 
-    /// The address at which containers of a network reach the host.
+    /// Returns the address that the network's containers use to reach the host.
     pub async fn host_address(&self, network_id: &str) -> Result<Ipv4Addr> {
         let state = self.inner.state.lock().await;
         Ok(uplink::host_end(state.network(network_id)?.record.slot))
     }
 
-    /// The data-path address, if the host does not have it any more.
+    /// Returns the data-path address if it is no longer assigned to the host.
     pub async fn lost_data_path_address(&self) -> Result<Option<Ipv4Addr>> {
         let _guard = self.inner.state.lock().await;
         let host = &self.inner.host;
@@ -68,12 +68,13 @@ impl NodeNet {
             .then_some(host.endpoint().address))
     }
 
-    /// Chains of the host's firewall that block packets between containers and the world, as `ip filter FORWARD`.
+    /// Returns the host firewall chains that block traffic between containers and external networks, such as `ip filter
+    /// FORWARD`.
     pub async fn chains_blocking_containers(&self) -> Result<Vec<String>> {
         self.blocking_chains(Traffic::Forwarded(UPLINK_PREFIX)).await
     }
 
-    /// Chains of the host's firewall that block what other nodes send to this one, for encrypted networks or for others.
+    /// Returns the host firewall chains that block traffic from other nodes to the encrypted or unencrypted data-path port.
     pub async fn chains_blocking_nodes(&self, encrypted: bool) -> Result<Vec<String>> {
         self.blocking_chains(Traffic::ToPort(self.data_path_port(encrypted))).await
     }
@@ -86,7 +87,7 @@ impl NodeNet {
         let mut chains = state.nftables.blocking_chains(traffic).await?;
         let legacy = move || iptables::find_blocking_chain(traffic);
         let legacy = self.inner.host.links.ns().run(legacy).await?;
-        chains.extend(legacy.context(|| "read the host's iptables".to_owned())?);
+        chains.extend(legacy.context(|| "read host iptables rules".to_owned())?);
         Ok(chains)
     }
 }
@@ -109,10 +110,10 @@ fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
     subnets
 }
 
-/// Subnets that are in no other one.
+/// Returns the subnets that are not contained in another subnet.
 fn outermost(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
     let mut result: Vec<Ipv4Net> = Vec::new();
-    // They are sorted by address and then by prefix length: a subnet comes after the one that contains it.
+    // The set is sorted by address and then prefix length, so a subnet follows the one that contains it.
     for net in nets {
         if result.last().is_none_or(|last| !last.contains(&net)) {
             result.push(net);

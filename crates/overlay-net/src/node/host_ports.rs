@@ -1,4 +1,4 @@
-//! Ports of the host that lead to one container each.
+//! Host ports that forward to a single container.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,14 +11,14 @@ use crate::record::BoundPort;
 use crate::table::{HostPort, NODE_PREFIX, Protocol, Sandbox, ipv4};
 
 impl NodeNet {
-    /// Publishes ports of the host for a sandbox that has none yet. If it has some, nothing is changed.
+    /// Publishes host ports for a sandbox. Has no effect if the sandbox already has host ports.
     pub async fn publish_ports(&self, id: &str, ports: &[HostPort]) -> Result<Sandbox> {
         let mut state = self.inner.state.lock().await;
         let record = state.sandbox_mut(id)?.record.clone();
         if ports.is_empty() || !record.ports.is_empty() {
             return Ok(self.describe(&record));
         }
-        // On a copy, so that nothing is half done if one of the ports is taken.
+        // Work on a copy so that a port conflict leaves no partial state.
         let mut copy = SandboxState::new(record);
         for port in ports {
             self.publish(&state, &mut copy, port).await?;
@@ -37,7 +37,7 @@ impl NodeNet {
         Ok(self.describe(&copy.record))
     }
 
-    /// The ports of the host that lead to containers of its users, each with the id of its container.
+    /// Returns the host ports of standalone containers, each paired with its container ID.
     pub async fn standalone_ports(&self) -> Vec<(String, HostPort)> {
         let state = self.inner.state.lock().await;
         let ports = state.sandboxes.values().filter_map(|sandbox| {
@@ -47,7 +47,7 @@ impl NodeNet {
         ports.flatten().collect()
     }
 
-    /// The addresses of the sockets that reserve ports of the host for containers.
+    /// Returns the addresses of the sockets that reserve host ports for containers.
     pub async fn reservations(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
         let state = self.inner.state.lock().await;
         let ports = state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports);
@@ -56,12 +56,12 @@ impl NodeNet {
         ports.map(|port| (port.host_ip.unwrap_or(any), port.published).into()).collect()
     }
 
-    /// Takes all ports of the host from a sandbox.
+    /// Removes all host ports from a sandbox.
     pub async fn unpublish_ports(&self, id: &str) -> Result<()> {
         let mut state = self.inner.state.lock().await;
         let sandbox = state.sandbox_mut(id)?;
         let ports = std::mem::take(&mut sandbox.record.ports);
-        // Nobody else gets them before the rules are gone.
+        // Hold the reservations until the rules are removed.
         let _reservations = std::mem::take(&mut sandbox.reservations);
         let record = sandbox.record.clone();
         if ports.is_empty() {
@@ -77,7 +77,7 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Reserves one host port and records how it leads to the container.
+    /// Reserves a host port and records its mapping to the container.
     pub(super) async fn publish(
         &self,
         state: &State,
@@ -86,11 +86,11 @@ impl NodeNet {
     ) -> Result<()> {
         let id = sandbox.record.id.clone();
         if port.target == 0 {
-            return Err(NetError::Invalid(format!("target port 0 of sandbox {id}")));
+            return Err(NetError::Invalid(format!("invalid target port 0 for sandbox {id}")));
         }
         let Some(attachment) = state.default_attachment(&sandbox.record) else {
             return Err(NetError::Invalid(format!(
-                "sandbox {id} has host ports but only internal networks"
+                "cannot publish host ports for sandbox {id}: all of its networks are internal"
             )));
         };
         let network_id = attachment.network_id.clone();
@@ -105,7 +105,7 @@ impl NodeNet {
         };
         let used = state.inner_ports(&bound, &sandbox.record.ports);
         while used.contains(&bound.inner) {
-            // The same port is published on two addresses of the host. Behind the uplink any other number will do.
+            // The same port is published on two host addresses. Any unused inner port works on the uplink.
             bound.inner = bound.inner.checked_add(1).unwrap_or(1);
         }
         sandbox.record.ports.push(bound);
@@ -118,14 +118,14 @@ impl NodeNet {
         let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
         let result = reserve(host, address, port.protocol, port.published).await;
         result.map_err(|error| match error.errno() {
-            Some(libc::EADDRINUSE) => port_taken(id, port, "a process of the host".to_owned()),
+            Some(libc::EADDRINUSE) => port_taken(id, port, "a host process".to_owned()),
             _ => error,
         })
     }
 }
 
 impl State {
-    /// Refuses a host port that another container or a published service has.
+    /// Rejects a host port that is already used by another container or a published service.
     fn check_port_available(&self, id: &str, port: &HostPort, pending: &[BoundPort]) -> Result<()> {
         let is_same_port = |protocol: Protocol, published: u16| {
             protocol == port.protocol && published == port.published && published != 0
@@ -146,12 +146,12 @@ impl State {
             }
         }
         if pending.iter().any(|bound| conflicts(&bound.port)) {
-            return Err(port_taken(id, port, "itself".to_owned()));
+            return Err(port_taken(id, port, "the same sandbox".to_owned()));
         }
         Ok(())
     }
 
-    /// The inner ports that are taken in the network of a port, for its protocol.
+    /// Returns the inner ports in use for the network and protocol of `bound`.
     fn inner_ports(&self, bound: &BoundPort, pending: &[BoundPort]) -> BTreeSet<u16> {
         let ports =
             self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).chain(pending);

@@ -1,6 +1,6 @@
-//! Containers in a network of the hosts' own. Each has a macvlan device on a link of the host, with an address of its own there.
-//! None of this crate's rules apply to its packets, and the host itself does not reach it. The device is deleted with its
-//! namespace.
+//! Attaches containers to macvlan networks. Each container gets a macvlan device on a host link, with its own address on
+//! that segment. This crate's rules do not apply to its traffic, and the host cannot reach it. The device is deleted
+//! together with its namespace.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -16,8 +16,8 @@ use crate::record::MacvlanAttachment;
 use crate::table::{MacvlanMode, MacvlanNetwork};
 
 impl NodeNet {
-    /// Gives a sandbox a link into the network, after those that it has. What exists already is kept. The default route leads
-    /// there unless the sandbox has one. [`NodeNet::repair`] restores the link when it is lost.
+    /// Adds a macvlan link to a sandbox, after its existing links. This operation is idempotent. The link provides the
+    /// default route unless the sandbox already has one. [`NodeNet::repair`] recreates the link if it is removed.
     pub async fn attach_macvlan(
         &self,
         sandbox: &str,
@@ -44,17 +44,21 @@ impl NodeNet {
         self.connect_macvlan(&state, sandbox, &attachment, &inner).await
     }
 
-    /// Refuses a network whose link this host does not have, or has down.
+    /// Fails if the network's parent link is missing or down on this host.
     async fn check_parent(&self, network: &MacvlanNetwork) -> Result<()> {
         let parent = &network.parent;
         match self.inner.host.links.find(parent).await? {
             Some(link) if link.up => Ok(()),
-            Some(_) => Err(NetError::Invalid(format!("link {parent} of this node is down"))),
-            None => Err(NetError::Invalid(format!("this node has no link {parent}"))),
+            Some(_) => {
+                Err(NetError::Invalid(format!("parent interface {parent} is down on this node")))
+            }
+            None => Err(NetError::Invalid(format!(
+                "parent interface {parent} does not exist on this node"
+            ))),
         }
     }
 
-    /// Makes the device and its address and route, as far as they are missing.
+    /// Creates the device, its address and its route if they are missing.
     async fn connect_macvlan(
         &self,
         state: &State,
@@ -83,7 +87,8 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Restores a sandbox's macvlan devices that were deleted or taken down. `ns` is its namespace as it was found.
+    /// Restores a sandbox's macvlan devices that were deleted or brought down. `observed` is the current state of its
+    /// namespace `ns`.
     pub(super) async fn repair_macvlans(
         &self,
         state: &State,

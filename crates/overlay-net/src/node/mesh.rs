@@ -1,4 +1,4 @@
-//! The other nodes: who they are, the tunnels to them, and probes of the paths between the nodes.
+//! Peer nodes: membership, WireGuard tunnels and path probes.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,23 +13,23 @@ use crate::table::{Peer, ipv4};
 use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, mesh_port};
 
 impl NodeNet {
-    /// Sets the other nodes, from which alone frames of networks are accepted, and the secrets that all nodes share.
+    /// Sets the peer nodes and the shared cluster secrets. Overlay frames are accepted only from these peers.
     ///
-    /// Makes this node a new key when there is a new secret. Returns the keys that the other nodes must know. Call it again now
-    /// and then: that is when replaced keys are dropped.
+    /// Generates a new node key if there is a new secret, and returns the keys to distribute to the other nodes. Call
+    /// this periodically so that superseded keys are dropped.
     pub async fn set_mesh(&self, mesh: &Mesh) -> Result<Vec<TunnelKey>> {
         self.set_nodes(mesh.peers.iter().map(|peer| peer.underlay).collect()).await?;
         self.inner.tunnel.set_mesh(self.inner.host.endpoint(), mesh, &self.inner.records).await
     }
 
-    /// Forgets this node's keys. A node that leaves its cluster and joins again has another id, and the other nodes know both ids
-    /// for a while: with the same key they would take one for the other.
+    /// Deletes this node's keys. A node that leaves and rejoins a cluster gets a new ID, and its peers briefly list both
+    /// IDs. They could not distinguish the two if the key were the same.
     pub async fn delete_keys(&self) -> Result<()> {
         self.inner.tunnel.delete_keys(&self.inner.records).await
     }
 
-    /// Has this node be reached at another address from now on: one of the host's, or a loopback address while the node is in no
-    /// cluster. `vxlan_port` is the same on all nodes.
+    /// Changes the data-path address. `address` must be assigned to the host, or be a loopback address if the node is
+    /// not in a cluster. `vxlan_port` must be the same on all nodes.
     pub async fn set_data_path(&self, address: IpAddr, vxlan_port: u16) -> Result<()> {
         let endpoint = LocalEndpoint { address: ipv4("data path", address)?, vxlan_port };
         let (mut state, host) = (self.inner.state.lock().await, &self.inner.host);
@@ -42,7 +42,7 @@ impl NodeNet {
             self.inner.records.delete_nodes().await?;
             state.nodes = None;
         }
-        // The links to the other nodes have the old address, so the next application reads them.
+        // The VXLAN devices still use the old address, so force the next apply to read them from the kernel.
         state.networks.values_mut().for_each(|network| network.state = None);
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
@@ -57,24 +57,25 @@ impl NodeNet {
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
-    /// The status of `swarmd-wireguard`, which is started again if it has died. None if this node has no encrypted network.
+    /// Returns the status of `swarmd-wireguard`, restarting it if it has exited. Returns `None` if this node has no
+    /// encrypted networks.
     pub async fn tunnel_status(&self) -> Result<Option<Status>> {
         self.inner.tunnel.status().await
     }
 
-    /// Waits until `swarmd-wireguard` has ended. Applying any encrypted network starts it again.
+    /// Waits until `swarmd-wireguard` exits. Applying any encrypted network restarts it.
     pub async fn wait_tunnel_exit(&self) {
         self.inner.tunnel.wait_exit().await;
     }
 
-    /// The UDP port of encrypted networks, or of the others.
+    /// Returns the UDP port for encrypted or unencrypted networks.
     pub fn data_path_port(&self, encrypted: bool) -> u16 {
         let vxlan = self.inner.host.endpoint().vxlan_port;
         if encrypted { mesh_port(vxlan) } else { vxlan }
     }
 
-    /// Probes the paths from this node to the other nodes of a network that was applied, and whether packets can be read on the
-    /// wire. Takes about a second, during which the network goes on.
+    /// Probes the paths to the other nodes of an applied network and checks whether its packets are readable on the
+    /// wire. Takes about a second and does not disrupt traffic.
     pub async fn probe(&self, network_id: &str) -> Result<ProbeReport> {
         let state = self.inner.state.lock().await;
         let network = state.network(network_id)?;

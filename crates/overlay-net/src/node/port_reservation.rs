@@ -1,5 +1,5 @@
-//! Reserves published ports of the host by bound sockets that never listen. Another container or a process of the host that wants
-//! the same port gets an error, and the kernel can choose free ports.
+//! Reserves published host ports by binding sockets that never listen. Conflicting binds by other containers or host
+//! processes then fail, and the kernel can assign ephemeral ports.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,15 +13,15 @@ use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::table::Protocol;
 
-/// A reserved port of the host; dropping it frees the port.
+/// A host port reservation, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    /// The port number, which the kernel has chosen when 0 was requested.
+    /// Port number. Assigned by the kernel if port 0 was requested.
     pub port: u16,
     _socket: OwnedFd,
 }
 
-/// Reserves a port in the host's namespace. Fails with `EADDRINUSE` when it is taken.
+/// Reserves a port in the host namespace. Fails with `EADDRINUSE` if the port is in use.
 pub(crate) async fn reserve(
     host: &NetNs,
     address: Option<Ipv4Addr>,
@@ -41,7 +41,7 @@ fn bind_here(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation>
     };
     let socket = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, sock_protocol)?;
     if protocol == Protocol::Tcp {
-        // Connections that an earlier holder has closed do not keep the port.
+        // Allow binding while closed connections of a previous owner are lingering.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
     bind(socket.as_raw_fd(), &SockaddrIn::from(addr))?;

@@ -1,5 +1,5 @@
-//! Compares the kernel's state with what was applied last. Differences come from a crash, a person or another program. They are
-//! corrected one by one, and nothing else is touched.
+//! Detects and corrects drift between the kernel and the last applied state. Drift can be caused by a crash, an operator
+//! or another process. Only the affected objects are modified.
 
 use super::{Baseline, NodeNet};
 use crate::change::{Change, Changes, ObjectKind};
@@ -8,17 +8,17 @@ use crate::kernel::sysctl;
 use crate::naming;
 use crate::netlink::link::Links;
 
-/// What was wrong at one place.
+/// Result of repairing one network, one sandbox or the host.
 #[derive(Debug)]
 pub struct Repair {
-    /// `network web`, `sandbox 4f…` or `host`.
+    /// The repaired resource: `network web`, `sandbox 4f…` or `host`.
     pub resource: String,
-    /// What has been repaired, or why that failed.
+    /// The changes that were applied, or the error that prevented the repair.
     pub outcome: Result<Vec<Change>, NetError>,
 }
 
 impl Repair {
-    /// None where nothing was wrong.
+    /// Returns `None` if no repair was needed.
     fn new(resource: String, outcome: Result<Changes>) -> Option<Self> {
         let outcome = outcome.map(Changes::into_repairs);
         let is_empty = matches!(&outcome, Ok(changes) if changes.is_empty());
@@ -27,8 +27,8 @@ impl Repair {
 }
 
 impl NodeNet {
-    /// Corrects what other programs have changed in the networks, containers and rules of this node, and returns the places where
-    /// something was wrong. Networks whose table was not applied since the start are left out.
+    /// Reverts external modifications to this node's networks, containers and rules. Returns an entry for each resource
+    /// that needed repair. Networks that have not been applied since startup are skipped.
     pub async fn repair(&self) -> Vec<Repair> {
         let mut repairs = self.repair_networks().await;
         for id in self.sandboxes().await {
@@ -37,7 +37,7 @@ impl NodeNet {
         repairs
     }
 
-    /// Like [`NodeNet::repair`], without containers: soon done, however many there are.
+    /// Like [`NodeNet::repair`], but skips containers, so it is fast regardless of their number.
     pub async fn repair_networks(&self) -> Vec<Repair> {
         let mut repairs = Vec::new();
         for id in self.list().await {
@@ -49,7 +49,7 @@ impl NodeNet {
         repairs
     }
 
-    /// Like [`NodeNet::repair`], in one container's namespace. Takes a fraction of a millisecond if nothing is wrong.
+    /// Like [`NodeNet::repair`], but for a single container namespace. Takes less than a millisecond if no repair is needed.
     pub async fn repair_sandbox(&self, id: &str) -> Option<Repair> {
         Repair::new(format!("sandbox {id}"), self.reconcile_sandbox(id).await)
     }
@@ -61,12 +61,12 @@ impl NodeNet {
 
     async fn reconcile_network(&self, id: &str) -> Result<Changes> {
         let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
-        // The network may have been removed since it was listed, or was not applied yet.
+        // The network may have been removed since it was listed, or may not have been applied yet.
         let Some(table) = state.networks.get(id).and_then(|n| n.table.clone()) else {
             return Ok(changes);
         };
         self.reconcile(&mut state, &table, Baseline::Kernel, &mut changes).await?;
-        // Links have settings of their own, so these come after the links.
+        // Restore sysctls after links, because some sysctls are per link.
         for path in state.network(id)?.restore_sysctls().await? {
             changes.record(ObjectKind::Setting, path);
         }

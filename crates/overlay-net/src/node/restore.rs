@@ -1,4 +1,4 @@
-//! Opens the data plane: takes over what an earlier daemon has left, and removes what has no record.
+//! Opens the data plane, restores the state left by a previous daemon and removes resources that have no record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::table::ipv4;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
 impl NodeNet {
-    /// Opens the data plane. Namespaces, links and published ports of an earlier daemon are taken over as they are and keep
-    /// working. To have them verified and repaired, call [`NodeNet::apply`] for each network, then [`NodeNet::create_sandbox`]
-    /// for each container.
+    /// Opens the data plane. Namespaces, links and published ports left by a previous daemon are restored without
+    /// interruption. To verify and repair them, call [`NodeNet::apply`] for each network and then
+    /// [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
         let underlay = ipv4("data path", config.underlay)?;
         let host_ns = match &config.host_netns {
@@ -74,7 +74,7 @@ async fn restore_networks(records: &Records) -> Result<BTreeMap<String, Network>
         if netns::is_pinned(&pin) {
             networks.insert(id, Network::open(record, &pin).await?);
         } else {
-            // After a restart of the machine nothing is left but the record.
+            // The namespace no longer exists, for example after a reboot.
             records.delete_network(&id).await?;
         }
     }
@@ -103,10 +103,10 @@ async fn restore_sandboxes(
             let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
             match reserve(host, address, port.protocol, port.published).await {
                 Ok(reservation) => reservations.push(reservation),
-                // The rules lead to the container all the same, whoever holds the port.
+                // The rules forward to the container even if another process has bound the port.
                 Err(error) => tracing::warn!(
                     sandbox = id, %error,
-                    "could not reserve a published port again"
+                    "failed to restore published port reservation"
                 ),
             }
         }

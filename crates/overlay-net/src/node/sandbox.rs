@@ -1,5 +1,4 @@
-//! Containers' network namespaces ("sandboxes"). They are deleted in the background, because the kernel takes about 40 ms for
-//! each link.
+//! Container network namespaces (sandboxes). Deletion runs in the background because the kernel takes about 40 ms per link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,14 +22,14 @@ use crate::network::veth::VethLink;
 use crate::record::{NetworkRecord, SandboxRecord};
 use crate::table::{Attachment, HostPort, Sandbox, ipv4, validate_id};
 
-/// The user namespace that owns a container's network namespace: its root may change the network.
+/// Owner of a container's network namespace. Root in the owning user namespace can reconfigure the network.
 #[derive(Clone, Copy, Debug)]
 enum Owner {
     Host,
     Container,
 }
 
-/// What a new sandbox is to have.
+/// Parameters for a new sandbox.
 struct SandboxSpec<'a> {
     attachments: Vec<Attachment>,
     ports: &'a [HostPort],
@@ -38,12 +37,11 @@ struct SandboxSpec<'a> {
 }
 
 impl NodeNet {
-    /// Makes a container's namespace with `lo`, and `eth0`, `eth1`, … in the order of `attachments`. The default route and host
-    /// ports go through the ingress network, or else through the first network that is not internal. The networks must have
-    /// been applied before.
+    /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`, `eth1`, …). The default
+    /// route and host ports use the ingress network if attached, and otherwise the first non-internal network. The
+    /// networks must already be applied.
     ///
-    /// If the sandbox exists, it is verified and repaired, and joins and leaves networks as `attachments` say. Its host ports
-    /// stay.
+    /// If the sandbox exists, it is verified, repaired and updated to match `attachments`. Its host ports are not changed.
     pub async fn create_sandbox(
         &self,
         id: &str,
@@ -53,7 +51,7 @@ impl NodeNet {
         self.ensure_sandbox(id, attachments, ports, Owner::Host).await
     }
 
-    /// Like [`NodeNet::create_sandbox`], for a container that has a user namespace of its own, which owns its network.
+    /// Like [`NodeNet::create_sandbox`], but the network namespace is owned by a dedicated user namespace for the container.
     pub async fn create_private_sandbox(
         &self,
         id: &str,
@@ -92,8 +90,8 @@ impl NodeNet {
         Ok(self.describe(&state.sandbox_mut(id)?.record))
     }
 
-    /// Deletes a container's namespace, links and tracked connections, if they are there. Returns when no rule leads to it; the
-    /// rest is deleted in the background.
+    /// Deletes a container's namespace, links and conntrack entries, if they exist. Returns once no rule forwards to the
+    /// container. The remaining cleanup runs in the background.
     pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
         validate_id("sandbox", id)?;
         let mut state = self.inner.state.lock().await;
@@ -103,12 +101,12 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Ids of the sandboxes on this node, without those that are being deleted.
+    /// Returns the IDs of the sandboxes on this node, excluding any pending deletion.
     pub async fn sandboxes(&self) -> Vec<String> {
         self.inner.state.lock().await.sandboxes.keys().cloned().collect()
     }
 
-    /// The file of a container's namespace, also before that is made.
+    /// Returns the path of a container's namespace file, which may not exist yet.
     pub fn sandbox_path(&self, id: &str) -> PathBuf {
         self.inner.records.sandbox_pin(id)
     }
@@ -121,7 +119,7 @@ impl NodeNet {
         }
     }
 
-    /// Checks the request, reserves its ports and saves its record, by which it is found again after a crash.
+    /// Validates the spec, reserves its ports and saves the record that is used for crash recovery.
     async fn register(&self, state: &mut State, id: &str, spec: SandboxSpec<'_>) -> Result<()> {
         let ids = match spec.owner {
             Owner::Host => None,
@@ -141,7 +139,7 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Makes the namespace, the links and the rules of a registered sandbox, as far as they are missing.
+    /// Creates the missing namespace, links and rules of a registered sandbox.
     async fn build(&self, state: &mut State, id: &str) -> Result<()> {
         let pin = self.inner.records.sandbox_pin(id);
         let is_new = !netns::is_pinned(&pin);
@@ -167,7 +165,7 @@ impl NodeNet {
         let record = sandbox.record.clone();
         let mut networks: BTreeSet<_> = record.ports.iter().map(|p| p.network_id.clone()).collect();
         let has_ports = !record.ports.is_empty();
-        // The rules of the ingress network say whether the container may connect to the outside.
+        // The ingress network's rules control whether the container may open outbound connections.
         networks.extend(state.ingress_network().filter(|id| record.is_attached_to(id)));
         let mut changes = Changes::default();
         for network in networks {
@@ -179,7 +177,7 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Restores containers' links into a network that were deleted, taken down or have another MTU.
+    /// Repairs the network's container links that are missing, down or have the wrong MTU.
     pub(super) async fn repair_veths(
         &self,
         state: &State,
@@ -211,8 +209,8 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Gives the containers of a network routes to the subnets that it was given since they were made, and finishes links that
-    /// an earlier daemon has left half made. What is wrong in one container is no failure of the network.
+    /// Adds container routes for subnets that were added to the network later, and completes links that a previous
+    /// daemon left partially configured. A failure in one container does not fail the network.
     pub(super) async fn route_veths(
         &self,
         state: &mut State,
@@ -229,8 +227,8 @@ impl NodeNet {
             let pin = self.inner.records.sandbox_pin(&id);
             for veth in state.veths(&id)?.iter().filter(|veth| veth.network.id == network) {
                 if let Err(error) = veth.repair(&pin, changes).await {
-                    // The next repair of the sandbox tries again.
-                    tracing::warn!(sandbox = id, %error, "could not set the routes of a sandbox");
+                    // The next sandbox repair retries.
+                    tracing::warn!(sandbox = id, %error, "failed to set sandbox routes");
                 }
             }
             let routed = &mut state.sandbox_mut(&id)?.routed;
@@ -239,7 +237,7 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Removes a sandbox from the state and the rules, and deletes it in the background.
+    /// Removes a sandbox from the state and the rules, then deletes it in the background.
     async fn tear_down(&self, state: &mut State, id: &str) {
         let Some(sandbox) = state.sandboxes.remove(id) else { return };
         let record = sandbox.record;
@@ -250,10 +248,10 @@ impl NodeNet {
                 result = result.and(state.set_network_rules(&bound.network_id, &mut changes).await);
             }
             if let Err(error) = result {
-                // The next application of a table sets all rules anew.
+                // The next apply recomputes all rules.
                 tracing::warn!(
                     sandbox = id, %error,
-                    "could not remove the rules of a deleted sandbox"
+                    "failed to remove rules of deleted sandbox"
                 );
             }
         }
@@ -272,15 +270,15 @@ impl NodeNet {
         let node = self.clone();
         self.inner.background.spawn(async move {
             if let Err(error) = node.delete_links(&record.id, attachments).await {
-                // Its record stays, so the next daemon finds it and deletes it.
-                tracing::warn!(sandbox = record.id, %error, "could not delete a sandbox");
+                // The record is retained, so the next daemon deletes the sandbox.
+                tracing::warn!(sandbox = record.id, %error, "failed to delete sandbox");
             }
             node.inner.state.lock().await.deleting.remove(&record.id);
             drop(done_tx);
         });
     }
 
-    /// Deletes a container's links and connections, given those of its networks, and then its namespace.
+    /// Deletes a container's links and conntrack entries in each network, then its namespace.
     async fn delete_links(
         &self,
         id: &str,
@@ -302,12 +300,12 @@ impl NodeNet {
     async fn wait_for_deletion(&self, id: &str) {
         let done = self.inner.state.lock().await.deleting.get(id).cloned();
         if let Some(mut done) = done {
-            // The channel has no values: it fails when it is closed.
+            // No values are sent on the channel. `changed` fails once it is closed.
             while done.changed().await.is_ok() {}
         }
     }
 
-    /// Waits for the sandboxes being deleted that may still be attached to a network.
+    /// Waits for the pending deletions of sandboxes that may still be attached to `network`.
     pub(super) async fn wait_for_network_deletions(&self, network: &str) {
         if self.inner.state.lock().await.networks.contains_key(network) {
             self.wait_deleted().await;
@@ -320,20 +318,22 @@ impl State {
         self.sandboxes.get_mut(id).ok_or_else(|| NetError::UnknownSandbox(id.to_owned()))
     }
 
-    /// The first user id of a free range.
+    /// Returns the first UID of an unused range.
     fn allocate_id_range(&self, id: &str) -> Result<u32> {
         let used = self.sandboxes.values().filter_map(|sandbox| sandbox.record.ids).collect();
         let exhausted =
-            || NetError::UserNamespace(io::Error::other("no ids are left on this node"));
+            || NetError::UserNamespace(io::Error::other("no UID ranges available on this node"));
         user_namespace::find_free_range(&used, id).ok_or_else(exhausted)
     }
 
-    /// Adds an attachment to the record of a sandbox, if it is valid.
+    /// Validates an attachment and adds it to the sandbox record.
     pub(super) fn attach(&self, sandbox: &mut SandboxState, attachment: Attachment) -> Result<()> {
         let (id, network) = (&sandbox.record.id, attachment.network_id.clone());
         self.check_attachment(id, &attachment)?;
         if sandbox.record.is_attached_to(&network) {
-            return Err(NetError::Invalid(format!("sandbox {id} is on {network} twice")));
+            return Err(NetError::Invalid(format!(
+                "sandbox {id} is already attached to network {network}"
+            )));
         }
         let subnets = self.network(&network)?.record.subnets().collect();
         sandbox.routed.insert(network, subnets);
@@ -343,7 +343,7 @@ impl State {
 
     fn check_attachment(&self, id: &str, attachment: &Attachment) -> Result<()> {
         let network = &self.network(&attachment.network_id)?.record;
-        let address = ipv4("an address of a container", attachment.address)?;
+        let address = ipv4("container address", attachment.address)?;
         if !network.subnets().any(|subnet| subnet.contains(&address)) {
             let (name, subnet) = (&network.name, network.subnet);
             return Err(NetError::Invalid(format!(
@@ -358,7 +358,7 @@ impl State {
         Ok(())
     }
 
-    /// The sandbox that has an address in a network.
+    /// Returns the ID of the sandbox that uses `address` in `network`.
     fn address_owner(&self, network: &str, address: IpAddr) -> Option<&str> {
         let has_address = |sandbox: &&SandboxState| {
             let mut attachments = sandbox.record.attachments();
@@ -367,8 +367,9 @@ impl State {
         self.sandboxes.values().find(has_address).map(|sandbox| sandbox.record.id.as_str())
     }
 
-    /// The attachment that the default route and host ports go through. It is the one to the ingress network, if there is one:
-    /// replies must leave where requests came in, whatever address a server replies from. None if a macvlan network came first.
+    /// Returns the attachment that carries the default route and host ports. The ingress network takes precedence,
+    /// because replies must leave through the link that received the request, regardless of their source address.
+    /// Returns `None` if an earlier macvlan link provides the default route.
     pub(super) fn default_attachment<'a>(
         &self,
         sandbox: &'a SandboxRecord,
@@ -381,7 +382,7 @@ impl State {
         ingress.or_else(|| earlier.find(|a| record(a).is_some_and(|n| !n.internal)))
     }
 
-    /// Addresses in the ingress network of containers whose other networks all are internal.
+    /// Returns the ingress addresses of containers for which all other networks are internal.
     pub(super) fn internal_containers(&self) -> BTreeSet<Ipv4Addr> {
         let mut internal = BTreeSet::new();
         if !self.networks.values().any(|network| network.record.internal) {
@@ -401,7 +402,7 @@ impl State {
         internal
     }
 
-    /// The links of a sandbox into this node's networks.
+    /// Returns the veth links of a sandbox.
     pub(super) fn veths(&self, id: &str) -> Result<Vec<VethLink<'_>>> {
         let unknown = || NetError::UnknownSandbox(id.to_owned());
         let record = &self.sandboxes.get(id).ok_or_else(unknown)?.record;

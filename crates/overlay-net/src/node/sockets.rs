@@ -1,5 +1,5 @@
-//! Sockets inside containers' network namespaces, for the processes that serve there: the resolver and the proxy of published
-//! ports. And what each namespace has besides its links.
+//! Opens sockets inside container namespaces for the DNS server and the published-port proxy, and applies the base
+//! configuration of every namespace.
 
 use std::fs::File;
 use std::io;
@@ -12,14 +12,14 @@ use crate::kernel::sysctl;
 use crate::netlink::link::Batch;
 use crate::rules::{self, sandbox::Resolver};
 
-/// Ports of proxies. The kernel gives none of them to a program that asks for any port.
+/// Proxy port range. The kernel does not assign ephemeral ports from this range.
 const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
-/// Every container's resolver. Its port is one that programs hardly ask for by its number.
+/// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port explicitly.
 const RESOLVER: Resolver =
     Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, port: 61053 };
 
 impl NodeNet {
-    /// Opens the sockets of a sandbox's resolver, which programs reach at 127.0.0.11:53, in non-blocking mode.
+    /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53.
     pub async fn resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
         let result = self.run_in_sandbox(id, || {
             let addr = (RESOLVER.address, RESOLVER.port);
@@ -28,12 +28,12 @@ impl NodeNet {
             tcp.set_nonblocking(true)?;
             std::io::Result::Ok((udp, tcp))
         });
-        result.await?.context(|| format!("listen for names in sandbox {id}"))
+        result.await?.context(|| format!("bind DNS sockets in sandbox {id}"))
     }
 
-    /// Opens a socket that connections of clients to `target` are redirected to, and the container's namespace, from which a
-    /// proxy can connect to the program. `target` is the container's address in the ingress network with a port of its program.
-    /// Connections of other containers, which use other networks, still reach the program itself.
+    /// Returns a listener that receives client connections redirected from `target`, and the container's namespace,
+    /// which the proxy uses to connect to the application. `target` is the container's ingress address and application
+    /// port. Connections from containers on other networks still reach the application directly.
     pub async fn proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
         let result = self.run_in_sandbox(id, move || {
             let sockets = PROXY_PORTS.rev().map(|port| TcpListener::bind((*target.ip(), port)));
@@ -46,10 +46,10 @@ impl NodeNet {
             let namespace = File::open("/proc/thread-self/ns/net")?;
             io::Result::Ok([listener.into(), namespace.into()])
         });
-        result.await?.context(|| format!("take connections to {target} in sandbox {id}"))
+        result.await?.context(|| format!("redirect connections to {target} in sandbox {id}"))
     }
 
-    /// Runs `work` on a thread in a container's namespace.
+    /// Runs `work` on a thread inside a container's network namespace.
     pub async fn run_in_sandbox<T: Send + 'static>(
         &self,
         id: &str,
@@ -60,10 +60,10 @@ impl NodeNet {
     }
 }
 
-/// Sets up what every container's namespace has, whatever its networks. It is the namespace of the calling thread.
+/// Applies the base configuration that every container namespace needs. Must be called inside that namespace.
 pub(super) fn configure_here() -> Result<()> {
     sysctl::configure_current_sandbox()?;
     Batch::default().up("lo").commit_here().context(|| "set lo up".to_owned())?;
     let rules = rules::sandbox::table(RESOLVER).commit_in_current_ns();
-    rules.context(|| "set the rules of a sandbox".to_owned())
+    rules.context(|| "set sandbox rules".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Whole data planes of several hosts on this machine, with real traffic.
+//! Integration tests that run the data planes of several simulated hosts with real traffic.
 
 mod attach;
 mod balance;

@@ -1,4 +1,4 @@
-//! Echoes the packets that other nodes of a network send to this node's address in it.
+//! Echo server for probe packets that peers send to this node's address in a network.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,7 +12,7 @@ use super::PORT;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 
-/// A task that echoes packets until this is dropped.
+/// Handle to the echo task. Dropping it stops the task.
 #[derive(Debug)]
 pub(crate) struct EchoServer {
     pub address: Ipv4Addr,
@@ -21,7 +21,7 @@ pub(crate) struct EchoServer {
 }
 
 impl EchoServer {
-    /// Echoes packets to `address` in `ns`.
+    /// Starts an echo server on `address` in `ns`.
     pub async fn open(ns: &NetNs, address: Ipv4Addr) -> Result<Self> {
         let bind = move || {
             let socket = std::net::UdpSocket::bind((address, PORT))?;
@@ -29,14 +29,14 @@ impl EchoServer {
             std::io::Result::Ok(socket)
         };
         let socket = ns.run(bind).await?.and_then(UdpSocket::from_std);
-        let socket = socket.context(|| format!("answer probes at {address}"))?;
+        let socket = socket.context(|| format!("bind probe echo socket on {address}"))?;
         let (peers, cancel) = (Arc::<Mutex<BTreeSet<_>>>::default(), CancellationToken::new());
         let work = cancel.clone().run_until_cancelled_owned(serve(socket, peers.clone()));
         tokio::spawn(work);
         Ok(Self { address, peers, _cancel_guard: cancel.drop_guard() })
     }
 
-    /// Sets the nodes that are answered.
+    /// Sets the peers that receive responses.
     pub fn set_peers(&self, peers: impl Iterator<Item = Ipv4Addr>) {
         *self.peers.lock() = peers.map(IpAddr::V4).collect();
     }
@@ -47,7 +47,7 @@ async fn serve(socket: UdpSocket, peers: Arc<Mutex<BTreeSet<IpAddr>>>) {
     while let Ok((length, from)) = socket.recv_from(&mut packet).await {
         let is_peer = peers.lock().contains(&from.ip());
         if is_peer {
-            // The other node repeats a packet that is not answered.
+            // The peer retransmits if the response is lost.
             let _ = socket.send_to(&packet[..length], from).await;
         }
     }

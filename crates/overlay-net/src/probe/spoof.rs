@@ -1,4 +1,4 @@
-//! Forges a frame like an attacker outside of the network who claims to be one of its nodes. Pure.
+//! Builds a spoofed frame, as an external attacker impersonating a node would send it.
 
 use std::net::SocketAddrV4;
 
@@ -9,7 +9,7 @@ use crate::naming;
 const TTL: u8 = 64;
 const UDP: u8 = 17;
 
-/// The payload of a UDP datagram to the port of VXLAN (RFC 7348): a datagram in the network from one node's address to another's.
+/// Returns a VXLAN payload (RFC 7348) that contains a UDP datagram from one node address to another.
 pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![0x08, 0, 0, 0];
     frame.extend((vni << 8).to_be_bytes());
@@ -29,7 +29,7 @@ pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u
     frame.extend(from.port().to_be_bytes());
     frame.extend(to.port().to_be_bytes());
     frame.extend(udp_len.to_be_bytes());
-    // Without a checksum, which UDP allows over IPv4.
+    // The UDP checksum is optional over IPv4.
     frame.extend([0, 0]);
     frame.extend(payload);
     frame

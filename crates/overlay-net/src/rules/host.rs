@@ -1,5 +1,5 @@
-//! The rules of the host's namespace: published ports lead to the uplink of the network that has them, and what containers send
-//! leaves with the host's address. What is dropped is in `guard`.
+//! Host namespace rules. Published ports are forwarded to their network's uplink, and container egress is masqueraded to
+//! the host address. The filter rules are in `guard`.
 
 mod guard;
 
@@ -16,12 +16,12 @@ use crate::netfilter::rule::Rule;
 use crate::table::{IDLE_MAX, Protocol};
 use crate::uplink;
 
-/// Ports that are published on all addresses of the host.
+/// Map of ports published on all host addresses.
 const PORTS: &str = "ports";
-/// Ports that are published on one address of the host.
+/// Map of ports published on a specific host address.
 const ADDRESS_PORTS: &str = "ports-of-address";
-/// The longest idle timeout. Without it the host might forget connections before their network does, which has timeouts of its
-/// own.
+/// Timeout policy with the maximum idle timeout. It prevents the host from expiring a connection before the network
+/// namespace, which has its own timeouts.
 const MAX_IDLE_POLICY: &str = "lasting";
 
 const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
@@ -33,22 +33,22 @@ const OUTPUT: Hook =
 const POSTROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_POST_ROUTING, priority: libc::NF_IP_PRI_NAT_SRC };
 
-/// A port of the host; on one of its addresses when given.
+/// Host address (`None` for all addresses), protocol and port number.
 pub(crate) type PortKey = (Option<Ipv4Addr>, Protocol, u16);
 
-/// What the host's rules depend on.
+/// Inputs to the host rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostRules {
-    /// Whether there are networks; without any there is no table.
+    /// Whether any network exists. If not, the table is deleted.
     pub active: bool,
-    /// The address of the network's end of an uplink, and a port there, for each published port.
+    /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
-    /// None until the other nodes are known.
+    /// `None` until the other nodes have been received.
     pub path: Option<DataPath>,
 }
 
 impl HostRules {
-    /// The whole table, replacing what is there.
+    /// Returns a batch that replaces the entire table.
     pub fn replace(&self) -> Batch {
         let mut batch = Batch::new();
         if !self.active {
@@ -71,7 +71,7 @@ impl HostRules {
             };
             let key = to_host().load_daddr_protocol_dport();
             batch.rule(chain, &published(key, ADDRESS_PORTS));
-            // A resolver of the host on 127.0.0.53 keeps its port.
+            // Do not intercept traffic to a host resolver such as 127.0.0.53.
             let other = Rule::new().daddr_in(uplink::LOOPBACK);
             batch.rule(chain, &other.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
             batch.rule(chain, &published(to_host().load_protocol_dport(), PORTS));
@@ -84,10 +84,10 @@ impl HostRules {
 
 fn masquerade(batch: &mut Batch) {
     batch.chain("postrouting", Some(POSTROUTING));
-    // The host's own connection to its loopback address, redirected to a container.
+    // Host connections to a loopback address that were redirected to a container.
     let loopback = Rule::new().saddr_in(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);
     batch.rule("postrouting", &loopback.masquerade());
-    // A container's connection to a published port: the reply must come back through the host.
+    // Container connections to a published port. The reply must return through the host.
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.rule("postrouting", &between_uplinks.masquerade());
     let egress = Rule::new().saddr_in(uplink::RANGE).oifname_prefix_is_not(UPLINK_PREFIX);

@@ -1,5 +1,6 @@
-//! The rules of one network's namespace: virtual addresses and published ports lead to backends, and connections whose replies
-//! must come back this way are given an address of this node. What only the ingress network has is in `ingress`.
+//! Rules for a network's namespace. Virtual IPs and published ports are translated to backends, and connections are
+//! source-translated to a node address if their replies must return through this node. Ingress-specific rules are in
+//! `ingress`.
 
 mod delta;
 mod ingress;
@@ -20,13 +21,13 @@ use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
 use crate::table::{Balance, Ipv6Subnet, Policy, Protocol};
 
-/// Leads each virtual address to its chain.
+/// Verdict map from a virtual IP to its chain.
 const VIPS: &str = "vips";
-/// Leads each port that the cluster publishes to its chain.
+/// Verdict map from a routing mesh port to its chain.
 const INGRESS: &str = "ingress";
-/// Leads each port that the host publishes for one container to that container.
+/// Map from a host port to its container.
 const HOST: &str = "host";
-/// The set of backends, each as a pair of the same address twice.
+/// Set of `(backend, backend)` address pairs, used to detect hairpin connections.
 const HAIRPIN: &str = "hairpin";
 
 const ADDRESS_ADDRESS: DataType = IPV4_ADDR.concat(IPV4_ADDR);
@@ -38,42 +39,42 @@ const CLAMP: Hook =
 const POSTROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_POST_ROUTING, priority: libc::NF_IP_PRI_NAT_SRC };
 
-/// What a network's rules depend on. Two equal values mean equal rules.
+/// Inputs to a network's rules. Equal values produce identical rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkRules {
     pub base: Base,
-    /// The backends that new connections are distributed over.
+    /// Backends that receive new connections, keyed by frontend.
     pub services: BTreeMap<Frontend, Backends>,
-    /// Ports that the host sends here for one container.
+    /// Host ports that forward to a single container.
     pub host: BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
-    /// Of the ingress network: the zones of connections that other nodes send, by the hardware address of the node.
+    /// Conntrack zone of each peer, keyed by MAC address. Ingress network only.
     pub zones: BTreeMap<Mac, u16>,
-    /// Of the ingress network: containers that may reply to the outside, and not begin connections there.
+    /// Containers that may reply to external clients but not initiate outbound connections. Ingress network only.
     pub internal: BTreeSet<Ipv4Addr>,
 }
 
-/// The part whose change replaces the whole table.
+/// Settings that require replacing the entire table when they change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
     pub subnets: Vec<Ipv4Net>,
     pub ipv6: Option<Ipv6Subnet>,
     pub node_address: Ipv4Addr,
-    /// The network's end of its uplink, when it has one.
+    /// Address of the network-side end of the uplink, if any.
     pub uplink: Option<Ipv4Addr>,
-    /// Of the ingress network: the link to the other nodes.
+    /// Name of the link to the other nodes. Ingress network only.
     pub ingress: Option<String>,
-    /// Of a network of the node's own: the containers' gateway, and the host's address that answers there.
+    /// Gateway address and the host address that it is translated to. Node-local networks only.
     pub gateway: Option<(Ipv4Addr, Ipv4Addr)>,
 }
 
-/// What a client connects to.
+/// A destination that clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Frontend {
     Vip(Ipv4Addr),
     Port(Protocol, u16),
 }
 
-/// The containers that answer, on `port` when it differs from what the client asked for.
+/// Backends of a frontend. `port` is set if the destination port is translated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Backends {
     pub addresses: Vec<Ipv4Addr>,
@@ -82,7 +83,7 @@ pub(crate) struct Backends {
 }
 
 impl NetworkRules {
-    /// The whole table, replacing what is there.
+    /// Returns a batch that replaces the entire table.
     pub fn replace(&self) -> Batch {
         let mut batch = Batch::new();
         batch.reset_table();
@@ -100,7 +101,7 @@ impl NetworkRules {
         batch
     }
 
-    /// The transaction that turns the rules of `old` into these.
+    /// Returns a batch that transforms the `old` rules into these rules.
     pub fn diff(&self, old: &Self) -> Batch {
         if self.base != old.base {
             return self.replace();
@@ -143,7 +144,7 @@ impl Base {
         batch.chain("postrouting", Some(POSTROUTING));
         let from_host = || Rule::new().iifname(UPLINK_PEER);
         if let Some(uplink) = self.uplink {
-            // What the host sends to a container's own address goes there, whatever port it is for.
+            // Host traffic addressed directly to a container is not translated, regardless of the port.
             let published = || from_host().daddr_in(uplink.into()).load_protocol_dport();
             batch.rule("prerouting", &published().vmap(INGRESS));
             batch.rule("prerouting", &published().dnat_to_map(HOST));
@@ -157,7 +158,7 @@ impl Base {
         }
         match &self.ingress {
             Some(trunk) => ingress::rules(batch, trunk),
-            // A container replies to this node when its own route to the client leads elsewhere.
+            // If the client address overlaps the subnet, the container's reply would not return through this node without SNAT.
             None if self.uplink.is_some() => {
                 for subnet in &self.subnets {
                     let client = from_host().saddr_in(*subnet);
@@ -166,7 +167,7 @@ impl Base {
             }
             None => {}
         }
-        // A container that reaches itself through a virtual address must not see its own address as the client's.
+        // A container that reaches itself through a virtual IP must not observe its own address as the source.
         let hairpin = Rule::new().ct_status_dnat().load_saddr_daddr().in_set(HAIRPIN);
         batch.rule("postrouting", &hairpin.snat_to(self.node_address));
     }
@@ -203,7 +204,7 @@ impl Backends {
             batch.rule(chain, &Rule::new().reject());
             return;
         }
-        // Both ends learn that their connection is not tracked any more.
+        // Reset connections that are no longer tracked.
         batch.rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
         if let Some(idle) = self.balance.idle {
             batch.rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
@@ -218,18 +219,18 @@ impl Backends {
             Policy::SourceHash => Rule::new().select_by_saddr(count),
         };
         batch.rule(chain, &selected.dnat_to_indexed(map, self.port));
-        // At the moment when these rules are replaced, the kernel may find the map empty. A client whose packet is dropped
-        // repeats it; a rejected one would give up.
+        // The map can appear empty while these rules are being replaced. Drop instead of rejecting, so that the client
+        // retransmits.
         batch.rule(chain, &Rule::new().drop());
     }
 }
 
-/// The name of a timeout of silent connections.
+/// Returns the name of an idle timeout object.
 fn timeout_name(seconds: u32) -> String {
     format!("idle-{seconds}")
 }
 
-/// Lets connections fit the route also when one of their ends does not know how little it carries.
+/// Clamps the TCP MSS to the route MTU, in case an endpoint overestimates the path MTU.
 fn clamp_mss(batch: &mut Batch) {
     batch.chain("clamp", Some(CLAMP));
     batch.rule("clamp", &Rule::new().clamp_mss());

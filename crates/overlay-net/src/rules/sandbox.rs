@@ -1,9 +1,10 @@
-//! The rules of a container's namespace.
+//! Rules for a container's namespace.
 //!
-//! The resolver listens on a port of its own, and queries get there by their rules, because a program of the container may serve
-//! names itself: port 53 is free for it. Queries to the resolver are dropped while nobody listens there. The kernel would reject
-//! them, and programs would give up at once if the resolver has just died; so they repeat the query and are answered a little
-//! later. Clients of ports with the PROXY protocol are redirected to the process that writes its headers.
+//! The resolver listens on a separate port and queries are redirected to it, so that port 53 remains available to a DNS
+//! server in the container. Queries are dropped while the resolver is not listening. The kernel would otherwise reject
+//! them and clients would fail immediately instead of retrying until the resolver has restarted.
+//!
+//! Connections to ports that use the PROXY protocol are redirected to the proxy that writes the headers.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -20,17 +21,17 @@ const OUTPUT: Hook =
 const PREROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
 
-/// The resolver of a namespace.
+/// DNS resolver endpoint in a namespace.
 #[derive(Clone, Copy)]
 pub(crate) struct Resolver {
     pub address: Ipv4Addr,
-    /// The port where programs ask.
+    /// Port that applications send queries to.
     pub query_port: u16,
-    /// The port where it listens.
+    /// Port that the resolver listens on.
     pub port: u16,
 }
 
-/// What a namespace has for its resolver. Nothing else is in the table of a new one.
+/// Returns the resolver rules, which are the only rules in a new namespace.
 pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
     let mut batch = Batch::new();
     batch.new_table();
@@ -38,7 +39,7 @@ pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
         batch.chain(chain, Some(hook));
         batch.flush_chain(chain);
     }
-    // Rules that write into packets would do without tracking, but a user namespace may not have them.
+    // Payload rewriting would avoid conntrack, but is not permitted in a user namespace.
     for matcher in
         [Rule::new().udp_to(address, query_port), Rule::new().tcp_to(address, query_port)]
     {
@@ -50,7 +51,7 @@ pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
     batch
 }
 
-/// Redirects connections from outside to `target` to port `proxy` of the same address.
+/// Redirects external connections for `target` to port `proxy` on the same address.
 pub(crate) fn redirect(target: SocketAddrV4, proxy: u16) -> Batch {
     let (mut batch, chain) = (Batch::new(), format!("port-{}", target.port()));
     batch.new_table();

@@ -1,4 +1,4 @@
-//! The connection to `swarmd-wireguard`, which is started if it does not run. All calls block.
+//! Blocking connection to `swarmd-wireguard`. Starts the process on demand.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,21 +16,21 @@ use tokio::sync::Notify;
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 
-/// How long a started process may take to answer.
+/// Maximum time for a new process to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a started process is tried.
+/// Interval between connection attempts during startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How and where the process runs.
+/// Launch configuration of the tunnel process.
 #[derive(Debug)]
 pub(crate) struct Launcher {
-    /// The program and its arguments, to which `dir` is added.
+    /// Binary and arguments. `dir` is appended as the last argument.
     pub command: Vec<OsString>,
-    /// The directory of its control socket.
+    /// Directory that contains the control socket.
     pub dir: PathBuf,
-    /// The namespace that it runs in.
+    /// Network namespace to run the process in.
     pub host: NetNs,
-    /// Notified when it has ended.
+    /// Notified when the process exits.
     pub exited: Arc<Notify>,
 }
 
@@ -45,33 +45,34 @@ impl Connection {
         Self { launcher, client: None }
     }
 
-    /// Sends a request to the process, which is started if it does not run. Fails if the process refuses the request, or ends
-    /// before it has answered.
+    /// Sends a request, starting the process if necessary. Fails if the process rejects the request or exits before responding.
     pub fn request(&mut self, request: &Request, file: Option<BorrowedFd<'_>>) -> Result<Status> {
         let client = match &mut self.client {
             Some(client) => client,
             none => none.insert(self.launcher.connect()?),
         };
-        let response =
-            client.request(request, file).context(|| "talk to swarmd-wireguard".to_owned());
+        let response = client
+            .request(request, file)
+            .context(|| "communicate with swarmd-wireguard".to_owned());
         if response.is_err() {
             self.client = None;
         }
         let status = response?;
         match &status.error {
-            Some(reason) => {
-                Err(NetError::kernel("swarmd-wireguard", io::Error::other(reason.clone())))
-            }
+            Some(reason) => Err(NetError::kernel(
+                "configure swarmd-wireguard",
+                io::Error::other(reason.clone()),
+            )),
             None => Ok(status),
         }
     }
 
-    /// Whether the last request was answered.
+    /// Returns whether the connection is open, meaning that the last request received a response.
     pub fn is_open(&self) -> bool {
         self.client.is_some()
     }
 
-    /// Ends the process, if there is one, and waits for its end.
+    /// Stops the process if it is running and waits for it to exit.
     pub fn stop(&mut self) -> Result<()> {
         let dir = &self.launcher.dir;
         let Some(mut client) = self.client.take().or_else(|| Client::connect(dir).ok()) else {
@@ -79,22 +80,22 @@ impl Connection {
         };
         match client.request(&Request::Stop, None) {
             Err(error) if is_timeout(&error) => {
-                return Err(NetError::kernel("end swarmd-wireguard", error));
+                return Err(NetError::kernel("stop swarmd-wireguard", error));
             }
-            // The process may end before its answer is sent.
+            // The process may exit before it sends the response.
             _ => client.wait_exit(),
         }
         Ok(())
     }
 }
 
-/// Whether a socket has received nothing in time.
+/// Returns whether `error` is a socket timeout.
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
 impl Launcher {
-    /// Connects to the process, which is started if it does not run.
+    /// Connects to the process, starting it if necessary.
     fn connect(&self) -> Result<Client> {
         if let Ok(client) = Client::connect(&self.dir) {
             self.watch(None)?;
@@ -115,7 +116,9 @@ impl Launcher {
                 Err(_) => {}
             }
             if let Some(status) = child.try_wait().context(operation)? {
-                let reason = io::Error::other(format!("it ended at once ({status}), see the log"));
+                let reason = io::Error::other(format!(
+                    "process exited during startup ({status}); see the log for details"
+                ));
                 return Err(NetError::kernel("start swarmd-wireguard", reason));
             }
             thread::sleep(POLL_INTERVAL);
@@ -124,7 +127,9 @@ impl Launcher {
 
     fn start(&self) -> Result<Child> {
         let Some((binary, args)) = self.command.split_first() else {
-            return Err(NetError::Unsupported("an encrypted network without its program".into()));
+            return Err(NetError::Unsupported(
+                "an encrypted network without the swarmd-wireguard binary".into(),
+            ));
         };
         let mut command = Command::new(binary);
         command.args(args).arg(&self.dir).stdin(Stdio::null());
@@ -132,7 +137,7 @@ impl Launcher {
         self.host.run_blocking(move || command.spawn())?.context(operation)
     }
 
-    /// Waits for the end of the process on a thread of its own. `child` is given if this process has started it.
+    /// Spawns a thread that waits for the process to exit. `child` is set if this daemon started the process.
     fn watch(&self, child: Option<Child>) -> Result<()> {
         let operation = || "watch swarmd-wireguard".to_owned();
         let mut client = Client::connect(&self.dir).context(operation)?;
@@ -142,7 +147,7 @@ impl Launcher {
             if let Some(mut child) = child
                 && let Err(error) = child.wait()
             {
-                tracing::debug!(%error, "could not read the exit status of swarmd-wireguard");
+                tracing::debug!(%error, "failed to read swarmd-wireguard exit status");
             }
             exited.notify_one();
         };

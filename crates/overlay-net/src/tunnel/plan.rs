@@ -1,4 +1,4 @@
-//! What `swarmd-wireguard` should have, by the tables of networks, the cluster's secrets and the nodes' keys. Pure.
+//! Computes the desired `swarmd-wireguard` configuration from network tables, cluster secrets and node keys. Performs no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::{LocalEndpoint, Mesh, MeshPeer, mesh_port};
 use crate::naming;
 use crate::table::{NetworkTable, Peer};
 
-/// The tunnels to the other nodes at the time `now`, in seconds since 1970.
+/// Returns the mesh configuration at `now`, in seconds since the Unix epoch.
 pub(super) fn mesh(
     local: LocalEndpoint,
     mesh: &Mesh,
@@ -34,8 +34,7 @@ pub(super) fn mesh(
     }
 }
 
-/// The pairs of keys for another node, the newest first. There are several as long as one of the nodes may not know the newest
-/// key of the other.
+/// Returns the key pairs for a peer, newest first. There are several until both nodes have received each other's newest key.
 fn key_pairs(
     secrets: &[Secret],
     keyring: &Keyring,
@@ -59,13 +58,13 @@ fn key_pairs(
     pairs.into_iter().map(|(_, pair)| pair).collect()
 }
 
-/// What `swarmd-wireguard` needs of a network's table.
+/// Converts a network table to its `swarmd-wireguard` representation.
 pub(super) fn network(table: &NetworkTable) -> protocol::Network {
     let dual_stack = |address| {
         let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
         std::iter::once(IpAddr::V4(address)).chain(ipv6)
     };
-    // Containers by the address of their node.
+    // Container addresses, keyed by node address.
     let mut containers: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> = BTreeMap::new();
     for endpoint in &table.endpoints {
         containers.entry(endpoint.node_address).or_default().push(endpoint.address);

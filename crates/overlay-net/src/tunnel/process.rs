@@ -1,4 +1,4 @@
-//! Compares what `swarmd-wireguard` has with what it should have, by digests, and sends it what differs. All calls block.
+//! Reconciles `swarmd-wireguard` with the desired state by comparing digests and sending the differences. All calls block.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -12,18 +12,18 @@ use crate::kernel::netns::NetNs;
 use crate::kernel::tap;
 use crate::naming;
 
-/// How long a process of another version goes on if this daemon does not know all of its networks yet. Its successor has only the
-/// networks that this daemon knows, and some of them may never be applied.
+/// Maximum time to keep a process of a different version running while some of its networks have not been applied yet.
+/// The replacement only receives applied networks, and some networks may never be applied.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The process, and what it should have.
+/// The tunnel process and its desired state.
 #[derive(Debug)]
 pub(crate) struct Process {
     connection: Connection,
     started_at: Instant,
-    /// With its digest. None until a manager has sent the other nodes.
+    /// Desired mesh and its digest, or `None` until a manager has sent the peers.
     mesh: Option<(u64, protocol::Mesh)>,
-    /// By VNI. None in place of a network that an earlier daemon has left and that was not applied yet.
+    /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been applied yet.
     networks: BTreeMap<u32, Option<Network>>,
 }
 
@@ -31,12 +31,12 @@ pub(crate) struct Process {
 struct Network {
     table: protocol::Network,
     digest: u64,
-    /// The index of its device, and the namespace that has it.
+    /// Interface index and namespace of the TAP device.
     device: (u32, NetNs),
 }
 
 impl Process {
-    /// `adopted` has the VNIs of the networks that an earlier daemon has left.
+    /// Creates the reconciler. `restored` contains the VNIs of the networks left by a previous daemon.
     pub fn new(launcher: Launcher, restored: Vec<u32>) -> Self {
         let networks = restored.into_iter().map(|vni| (vni, None)).collect();
         let connection = Connection::new(launcher);
@@ -59,14 +59,14 @@ impl Process {
         self.reconcile().map(drop)
     }
 
-    /// Makes the process have what it should have, and returns its status. Without networks it ends, and there is no status.
+    /// Reconciles the process and returns its status. If there are no networks, stops the process and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
         if self.networks.is_empty() {
             return self.connection.stop().map(|()| None);
         }
         let was_open = self.connection.is_open();
         let result = match self.send_differences() {
-            // The process has ended since the last request. Now a new one is started.
+            // The process has exited since the last request. Retrying starts a new one.
             Err(_) if was_open && !self.connection.is_open() => self.send_differences(),
             result => result,
         };
@@ -84,7 +84,7 @@ impl Process {
             tracing::info!(
                 old = status.version,
                 new = VERSION,
-                "replacing swarmd-wireguard by another version"
+                "replacing swarmd-wireguard with a different version"
             );
             self.connection.stop()?;
             status = self.connection.request(&Request::Status, None)?;
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// A process of an earlier version, which notes that it was told to end, and does.
+    /// Starts a fake process of an older version. The returned flag is set when it receives a stop request.
     fn spawn_old_version(dir: &Path) -> Arc<AtomicBool> {
         let path = dir.join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
@@ -181,8 +181,11 @@ mod tests {
         let network =
             |vni| protocol::Network { vni, gateways: vec![], transit: false, members: vec![] };
         process.set_network(network(1), (5, host.clone())).unwrap();
-        assert!(!stopped.load(Ordering::SeqCst), "it was ended though a network is not known yet");
-        // There is no program that could follow it.
+        assert!(
+            !stopped.load(Ordering::SeqCst),
+            "process should keep running until all networks are applied"
+        );
+        // Fails because no binary is configured for the replacement.
         process.set_network(network(2), (6, host)).unwrap_err();
         assert!(stopped.load(Ordering::SeqCst));
     }

@@ -1,15 +1,15 @@
-//! Replicas as processes of this program, told what to do over their standard input.
-#![expect(clippy::unwrap_used, reason = "a measurement, run by hand")]
+//! Runs replicas as child processes that are controlled through stdin.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// A leader must be found, and a write accepted, within this time.
+/// Timeout for electing a leader and for accepting a write.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One process; killed and reaped when dropped.
+/// Replica process, killed and reaped on drop.
 pub struct Member {
     process: Child,
     stdin: ChildStdin,
@@ -33,7 +33,7 @@ impl Member {
         member
     }
 
-    /// One command and its answer.
+    /// Sends a command and returns the response.
     pub fn call(&mut self, command: &str) -> String {
         writeln!(self.stdin, "{command}").unwrap();
         self.read_response()
@@ -42,7 +42,7 @@ impl Member {
     fn read_response(&mut self) -> String {
         let mut line = String::new();
         self.stdout.read_line(&mut line).unwrap();
-        assert!(!line.is_empty(), "member {} has died", self.id);
+        assert!(!line.is_empty(), "member {} exited unexpectedly", self.id);
         line.trim_end().to_owned()
     }
 }
@@ -54,14 +54,14 @@ impl Drop for Member {
     }
 }
 
-/// All replicas of a group.
+/// All replica processes of a Raft group.
 pub struct Group {
     dir: PathBuf,
     addrs: Vec<String>,
     members: Vec<Member>,
 }
 
-/// Addresses that were free a moment ago.
+/// Returns loopback addresses with currently unused ports.
 fn free_addrs(count: usize) -> Vec<String> {
     let bind = |_| std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listeners: Vec<_> = (0..count).map(bind).collect();
@@ -69,7 +69,7 @@ fn free_addrs(count: usize) -> Vec<String> {
 }
 
 impl Group {
-    /// So many members, the first of which leads.
+    /// Starts a group of `count` members with the first member as the leader.
     pub fn start(dir: &Path, count: usize) -> Self {
         let addrs = free_addrs(count);
         let mut group = Self { dir: dir.to_owned(), addrs, members: Vec::new() };
@@ -91,7 +91,7 @@ impl Group {
         self.members.iter_mut().find(|member| member.id == id).unwrap()
     }
 
-    /// Waits until all agree on who leads.
+    /// Waits until all members report the same leader, and returns its ID.
     pub fn wait_for_leader(&mut self) -> u64 {
         let start = Instant::now();
         loop {
@@ -106,7 +106,7 @@ impl Group {
         }
     }
 
-    /// Ends the process as a power cut would, as far as a process can tell.
+    /// Kills a member without a graceful shutdown.
     pub fn kill(&mut self, id: u64) {
         self.members.retain(|member| member.id != id);
     }
@@ -117,7 +117,7 @@ impl Group {
         self.members.sort_by_key(|member| member.id);
     }
 
-    /// How long after the kill one of the others has acknowledged a write.
+    /// Kills the leader and returns the time until another member acknowledges a write.
     pub fn kill_and_write(&mut self, leader: u64, round: u64) -> Duration {
         let index = self.members.iter().position(|member| member.id == leader).unwrap();
         let mut killed = self.members.remove(index);
@@ -129,9 +129,9 @@ impl Group {
                     return start.elapsed();
                 }
             }
-            assert!(start.elapsed() < LEADER_TIMEOUT, "no write was accepted");
+            assert!(start.elapsed() < LEADER_TIMEOUT, "timed out waiting for a successful write");
             std::thread::sleep(Duration::from_millis(5));
         }
-        unreachable!("attempts do not end")
+        unreachable!("the retry loop is unbounded")
     }
 }

@@ -1,5 +1,5 @@
-//! What is written, and by how many at once.
-#![expect(clippy::unwrap_used, reason = "a measurement, run by hand")]
+//! Workload generators.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,10 +10,10 @@ use swarm_raft_store::{Store, StoreError, Transaction};
 
 use crate::print_metric;
 
-/// Writers that fill a store.
+/// Number of concurrent writers used to fill a store.
 const WRITERS: usize = 256;
 
-/// A task as a small service makes them.
+/// Returns a task that is typical of a small service.
 pub fn task(id: String, slot: u64) -> Task {
     let annotations = Annotations { name: "web".into(), ..Annotations::default() };
     let container = ContainerSpec {
@@ -34,8 +34,8 @@ pub fn task(id: String, slot: u64) -> Task {
     }
 }
 
-/// Each of `clients` creates one task after the other. Writes per second, p50 and p99 in
-/// milliseconds, log entries per second.
+/// Runs `clients` concurrent clients that each create tasks sequentially. Returns writes per second, p50 and p99 latency
+/// in milliseconds, and log entries per second.
 pub async fn load(store: &Store, clients: usize, duration: Duration) -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (start, first) = (Instant::now(), store.view().version());
@@ -73,7 +73,7 @@ pub async fn load(store: &Store, clients: usize, duration: Duration) -> String {
     )
 }
 
-/// Writes `writes` times, so that `tasks` are there in the end. The version then.
+/// Performs `writes` writes across `tasks` tasks and returns the final store version.
 pub async fn fill(store: &Store, tasks: usize, writes: usize) -> String {
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = tokio::task::JoinSet::new();
@@ -108,29 +108,29 @@ fn create_tasks(store: &Store, first: u64, count: u64, runtime: &tokio::runtime:
     runtime.block_on(store.transact::<_, StoreError>(1, create)).unwrap();
 }
 
-/// Objects per second that one store takes in, 500 per transaction.
+/// Measures how many objects per second a standalone store applies, at 500 per transaction.
 pub fn apply() {
     const TASKS: u64 = 300_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (store, start) = (Store::standalone(), Instant::now());
     (0..TASKS).step_by(500).for_each(|first| create_tasks(&store, first, 500, &runtime));
     let rate = TASKS as f64 / start.elapsed().as_secs_f64();
-    print_metric("objects decided and applied, 500 per transaction", "/s", &[rate]);
+    print_metric("objects applied, 500 per transaction", "/s", &[rate]);
 }
 
-/// Memory of this process, bytes.
+/// Returns the resident set size of this process in bytes.
 fn resident_bytes() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap() * 1024.0
 }
 
-/// What a stored task costs.
+/// Measures the memory usage per stored task.
 pub fn memory() {
     const TASKS: u64 = 100_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (store, before) = (Store::standalone(), resident_bytes());
     (0..TASKS).step_by(500).for_each(|first| create_tasks(&store, first, 500, &runtime));
     let bytes_per_task = (resident_bytes() - before) / TASKS as f64;
-    print_metric("memory of a stored task", "bytes", &[bytes_per_task]);
+    print_metric("memory per stored task", "bytes", &[bytes_per_task]);
 }

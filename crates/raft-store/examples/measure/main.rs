@@ -1,10 +1,10 @@
-//! Speed of the store on this machine's disk, every replica a process of its own, the processes
-//! connected over loopback TCP. The clients are tasks in the leader's process.
+//! Store benchmark on the local disk. Each replica runs in a separate process, connected over loopback TCP. Clients are
+//! tasks in the leader process.
 //!
-//! `measure FOLDER [writes|failover|reopen|tables]…` makes its files in FOLDER, which must not
-//! exist, and removes it. One line per figure: its name, its unit and its values, with tabs between.
-//! `cargo xtask bench store` runs it and makes a table of that.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a measurement, run by hand")]
+//! `measure DIR [writes|failover|reopen|tables]…` creates `DIR`, which must not exist, and removes it on exit. It prints
+//! one tab-separated line per metric: name, unit and values. `cargo xtask bench store` runs it and formats the output as
+//! a table.
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod group;
 mod load;
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 
 use group::Group;
 
-/// How long each load lasts.
+/// Duration of each load run.
 const RUN_DURATION: Duration = Duration::from_secs(4);
 const CLIENTS: [usize; 3] = [1, 16, 256];
-/// How often the leader is killed.
+/// Number of times the leader is killed.
 const LEADER_KILLS: u64 = 100;
-/// Stored, and written, before a replica is opened again.
+/// Number of stored tasks and number of writes before the replica is reopened.
 const REOPEN_LOAD: (usize, usize) = (100_000, 1_000_000);
 
-/// Removed also when a measurement fails.
+/// Directory that is removed on drop, even if the benchmark fails.
 struct ScratchDir(PathBuf);
 
 impl ScratchDir {
@@ -46,7 +46,7 @@ fn print_metric(name: &str, unit: &str, values: &[f64]) {
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
-/// Appends of 256 bytes, each on disk before the next, per second.
+/// Returns the number of synced 256-byte appends per second.
 fn raw_sync_rate(dir: &Path) -> f64 {
     let mut file = std::fs::File::create(dir.join("raw")).unwrap();
     let (start, mut count) = (Instant::now(), 0);
@@ -79,7 +79,7 @@ fn bench_writes(dir: &Path) {
             print_metric(&format!("{name}: p99"), "ms", &[p99]);
             print_metric(&format!("{name}: writes per log entry"), "", &[rate / commands]);
             print_metric(&format!("{name}: raw fdatasync"), "/s", &[raw]);
-            print_metric(&format!("{name}: times raw fdatasync"), "x", &[rate / raw]);
+            print_metric(&format!("{name}: ratio to raw fdatasync"), "x", &[rate / raw]);
         }
     }
 }
@@ -90,7 +90,7 @@ fn bench_failover(dir: &Path) {
     let mut latencies = Vec::new();
     for round in 0..LEADER_KILLS {
         let leader = group.wait_for_leader();
-        // Between heartbeats at another moment each time.
+        // Vary the time of the kill within the heartbeat interval.
         std::thread::sleep(Duration::from_millis(300 + round * 37 % 150));
         latencies.push(group.kill_and_write(leader, round).as_secs_f64());
         group.restart(leader);
@@ -98,17 +98,17 @@ fn bench_failover(dir: &Path) {
     latencies.sort_by(f64::total_cmp);
     let percentile = |percent: usize| latencies[(latencies.len() - 1) * percent / 100];
     print_metric(
-        &format!("next write after {LEADER_KILLS} kills of the leader: p50"),
+        &format!("time to next write, {LEADER_KILLS} leader kills: p50"),
         "s",
         &[percentile(50)],
     );
     print_metric(
-        &format!("next write after {LEADER_KILLS} kills of the leader: p99"),
+        &format!("time to next write, {LEADER_KILLS} leader kills: p99"),
         "s",
         &[percentile(99)],
     );
     print_metric(
-        &format!("next write after {LEADER_KILLS} kills of the leader: most"),
+        &format!("time to next write, {LEADER_KILLS} leader kills: max"),
         "s",
         &[percentile(100)],
     );
@@ -119,13 +119,13 @@ fn bench_reopen(dir: &Path) {
     let mut group = Group::start(&scratch.0, 1);
     let (tasks, writes) = REOPEN_LOAD;
     let version = group.leader().call(&format!("fill {tasks} {writes}"));
-    print_metric("written before the reopening: log entries", "", &[version.parse().unwrap()]);
+    print_metric("log entries written before reopen", "", &[version.parse().unwrap()]);
     let bytes: u64 = std::fs::read_dir(scratch.0.join("m1"))
         .unwrap()
         .map(|file| file.unwrap().metadata().unwrap().len())
         .sum();
     print_metric(
-        &format!("disk of {tasks} tasks after {writes} writes"),
+        &format!("disk usage for {tasks} tasks after {writes} writes"),
         "MB",
         &[bytes as f64 / 1e6],
     );
@@ -133,7 +133,7 @@ fn bench_reopen(dir: &Path) {
     group.restart(1);
     let response = group.leader().call("opened");
     let [seconds, count] = parse_numbers(&response);
-    assert_eq!(count, tasks as f64, "tasks found after the kill");
+    assert_eq!(count, tasks as f64, "task count after restart");
     print_metric(
         &format!("reopen {tasks} tasks after {writes} writes and a kill"),
         "s",
@@ -148,7 +148,7 @@ fn run_benchmarks(dir: &Path, selected: &[String]) {
         bench_writes(&scratch.0);
     }
     if is_selected("tables") {
-        // First: later on freed memory would be used again, and not be seen.
+        // Measure memory first, because reuse of freed allocations would hide the growth.
         load::memory();
         load::apply();
     }
@@ -165,6 +165,6 @@ fn main() {
     match args.split_first() {
         Some((command, rest)) if command == "member" => member::run(rest),
         Some((dir, selected)) => run_benchmarks(Path::new(dir), selected),
-        None => println!("usage: measure FOLDER [writes|failover|reopen|tables]…"),
+        None => println!("usage: measure DIR [writes|failover|reopen|tables]…"),
     }
 }

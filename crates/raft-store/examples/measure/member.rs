@@ -1,5 +1,5 @@
-//! One replica in a process: does what it is told, a line at a time.
-#![expect(clippy::unwrap_used, reason = "a measurement, run by hand")]
+//! Replica process that executes one command per line of stdin.
+#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -18,7 +18,7 @@ struct MemberProcess {
     started: Instant,
 }
 
-/// `ID ADDRESS FOLDER`
+/// Runs a replica. `args` is `ID ADDRESS DIR`.
 #[tokio::main]
 pub async fn run(args: &[String]) {
     let [id, addr, dir] = <&[String; 3]>::try_from(args).unwrap();
@@ -46,7 +46,7 @@ fn respond(line: &str) {
 }
 
 fn format_result<E: std::fmt::Display>(result: Result<(), E>) -> String {
-    result.map_or_else(|error| format!("no: {error}"), |()| "ok".to_owned())
+    result.map_or_else(|error| format!("error: {error}"), |()| "ok".to_owned())
 }
 
 impl MemberProcess {
@@ -76,12 +76,11 @@ impl MemberProcess {
                 format_result(store.transact(1, |tx| tx.create(new.clone())).await)
             }
             "opened" => self.measure_startup().await,
-            command => format!("no: there is no verb {command}"),
+            command => format!("error: unknown command {command}"),
         }
     }
 
-    /// Seconds from the start until all that was acknowledged before is there, and how many tasks
-    /// that is.
+    /// Returns the seconds from process start until all acknowledged writes are applied, and the task count.
     async fn measure_startup(&self) -> String {
         let mut leadership = self.replica.leadership();
         leadership.wait_for(|l| l.is_leader).await.unwrap();

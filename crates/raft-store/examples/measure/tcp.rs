@@ -1,5 +1,5 @@
-//! Calls between replicas in processes of their own, over loopback TCP: frames of length (4, big
-//! endian), kind (1) and body; one call at a time on a connection.
+//! Loopback TCP transport for replicas in separate processes. A frame consists of a big-endian length (4 bytes), a kind
+//! (1 byte) and the body. Each connection carries one call at a time.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,7 +23,7 @@ const END: u8 = 5;
 const RESPONSE: u8 = 6;
 const FAILURE: u8 = 7;
 
-/// Connections that are not in use, by address.
+/// TCP transport with a pool of idle connections per address.
 #[derive(Default)]
 pub struct Tcp(Mutex<HashMap<String, Vec<TcpStream>>>);
 
@@ -59,7 +59,7 @@ impl Tcp {
         Ok(stream)
     }
 
-    /// The answer to what was sent. Then the connection is free for another call.
+    /// Reads the response and returns the connection to the pool.
     async fn read_response(
         &self,
         target: &Member,
@@ -114,11 +114,11 @@ impl Transport for Tcp {
     }
 }
 
-/// Answers other members for ever.
+/// Accepts connections and serves RPCs from other members.
 pub async fn serve(listener: TcpListener, replica: Replica) {
     while let Ok((stream, _)) = listener.accept().await {
         let replica = replica.clone();
-        // It ends when the caller closes the connection.
+        // The task exits when the client closes the connection.
         tokio::spawn(async move { serve_connection(stream, &replica).await });
     }
 }
@@ -147,7 +147,7 @@ async fn receive_snapshot(
     let (chunks, received) = tokio::sync::mpsc::channel(2);
     let read = async move {
         while let (CHUNK, chunk) = receive(stream).await? {
-            // A receiver that has gone has its answer ready.
+            // A closed receiver means that the handler has already produced its result.
             let _ = chunks.send(Ok(chunk)).await;
         }
         io::Result::Ok(())

@@ -1,4 +1,4 @@
-//! The choice of the database that keeps the log.
+//! Log backend selection.
 
 use std::io;
 use std::path::Path;
@@ -9,21 +9,21 @@ use super::redb;
 #[cfg(feature = "sled")]
 use super::sled;
 
-/// Which database keeps the log.
+/// Database that stores the Raft log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Backend {
-    /// Loses nothing that it acknowledged.
+    /// The default backend. Acknowledged writes are durable.
     #[default]
     Redb,
-    /// In our tests it lost acknowledged writes at power cuts, and a kill while it recovers can
-    /// leave a folder that never opens again. For comparison only.
+    /// For comparison only. In tests, sled lost acknowledged writes on power loss, and a crash during recovery can
+    /// permanently corrupt its directory.
     #[cfg(feature = "sled")]
     Sled,
 }
 
 impl Backend {
-    /// Name of its file or folder.
+    /// Returns the name of the database file or directory.
     pub(crate) fn file_name(self) -> &'static str {
         match self {
             Backend::Redb => redb::FILE,
@@ -33,7 +33,7 @@ impl Backend {
     }
 }
 
-/// Opens, or creates, the database in `dir`.
+/// Opens or creates the database in `dir`.
 pub(crate) fn open(kind: Backend, dir: &Path) -> io::Result<Arc<dyn LogBackend>> {
     match kind {
         Backend::Redb => Ok(Arc::new(redb::Redb::open(dir)?)),

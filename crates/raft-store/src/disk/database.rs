@@ -1,46 +1,45 @@
-//! What the log needs of a database: ordered records, a few named ones, and batches that are on
-//! disk when they return.
+//! Database interface for the log: indexed records, a few named records, and durable atomic batches.
 //!
-//! Blocking. Records are opaque here: `raft::log` seals and checks them. Chosen by measurement: see
-//! ADR 1.
+//! All calls are blocking. Records are opaque at this layer; `raft::log` encrypts and verifies them. See ADR 1 for the
+//! benchmarks behind the backend choice.
 
 use std::io;
 use std::path::Path;
 
-/// One change to the database.
+/// Single operation in a write batch.
 pub(crate) enum Write {
-    /// A log record.
+    /// Stores a log record.
     Put { index: u64, record: Vec<u8> },
-    /// Removes the records from this index on.
+    /// Removes all records at or after this index.
     TruncateFrom(u64),
-    /// Removes the records up to and with this index.
+    /// Removes all records up to and including this index.
     PurgeTo(u64),
-    /// A named record.
+    /// Stores a named record.
     Set { name: &'static str, record: Vec<u8> },
 }
 
-/// A database. Errors name its file.
+/// Storage backend for the log. Errors include the database path.
 pub(crate) trait LogBackend: Send + Sync {
-    /// All of `writes`, in order, or none; on disk when it returns.
+    /// Applies `writes` atomically and in order. They are durable when this method returns.
     fn commit(&self, writes: Vec<Write>) -> io::Result<()>;
-    /// Log records from `from` up to, not including, `to`, in order; at least one if there is one,
-    /// and no more once `limit` bytes are reached.
+    /// Reads the log records in `from..to` in order, stopping once `limit` bytes are reached. Returns at least one
+    /// record if the range is not empty.
     fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
-    /// A named record.
+    /// Returns the named record, if it exists.
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
-    /// The path of the file or folder, for messages.
+    /// Returns the database path, for use in error messages.
     fn path(&self) -> &Path;
-    /// Whether writes that find the disk full wait for room, from now on, or fail.
+    /// Sets whether writes on a full disk block until space is available instead of failing.
     fn set_wait_when_full(&self, _enabled: bool) {}
-    /// Whether a write waits for room.
+    /// Returns whether a write is blocked on a full disk.
     fn is_waiting(&self) -> bool {
         false
     }
-    /// Bytes of the disk that nobody can take from it.
+    /// Returns the number of bytes allocated to the database on disk.
     fn allocated_bytes(&self) -> u64 {
         0
     }
-    /// Whether its disk has no room of its own for it: then it has what is free, as all others do.
+    /// Returns whether preallocation is unavailable, in which case the database competes with other files for free space.
     fn preallocation_failed(&self) -> bool {
         false
     }

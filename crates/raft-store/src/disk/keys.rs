@@ -1,15 +1,14 @@
-//! The keys that all on disk is sealed under: the current one, and earlier ones that records may
-//! still lie under while a rotation is not finished.
+//! Data encryption keys: the current key, plus previous keys that records may still use during a rotation.
 //!
-//! They are kept by the caller (in a file for root only, wrapped if the cluster is locked): this
-//! crate never writes a data key to disk.
+//! The caller persists the keys (in a root-only file, wrapped if the cluster is locked). This crate never writes a data
+//! key to disk.
 
 use zeroize::Zeroizing;
 
-/// Length of a data key, bytes.
+/// Length of a data key in bytes.
 pub const DATA_KEY_BYTES: usize = 32;
 
-/// Data keys, newest first: the first seals, all open. Wiped from memory when dropped.
+/// Data keys, newest first. The first key encrypts and all keys decrypt. Zeroized on drop.
 #[derive(Clone)]
 pub struct DataKeys(Vec<Zeroizing<[u8; DATA_KEY_BYTES]>>);
 
@@ -26,51 +25,51 @@ impl From<[u8; DATA_KEY_BYTES]> for DataKeys {
 }
 
 impl DataKeys {
-    /// The same keys with a new one before them.
+    /// Adds `new` as the current key and retains the previous keys.
     #[must_use]
     pub fn rotated(mut self, new: [u8; DATA_KEY_BYTES]) -> Self {
         self.0.insert(0, Zeroizing::new(new));
         self
     }
 
-    /// From what [`Self::bytes`] gave; `None` if that is no whole number of keys, or no key.
+    /// Parses the output of [`Self::bytes`]. Returns `None` if the input is empty or not a multiple of the key length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, rest) = bytes.as_chunks::<DATA_KEY_BYTES>();
         let is_valid = rest.is_empty() && !keys.is_empty();
         is_valid.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
     }
 
-    /// All keys one after the other, newest first, to be kept.
+    /// Serializes the keys by concatenating them, newest first.
     pub fn bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(self.0.len() * DATA_KEY_BYTES));
         self.0.iter().for_each(|key| bytes.extend_from_slice(&**key));
         bytes
     }
 
-    /// The newest alone: for when [`crate::Replica::reseal`] has ended a rotation.
+    /// Drops all keys except the newest. Call this after [`crate::Replica::reseal`] has completed a rotation.
     #[must_use]
     pub fn newest(mut self) -> Self {
         self.0.truncate(1);
         self
     }
 
-    /// The newest key, which seals.
+    /// Returns the newest key, which is used for encryption.
     pub fn current(&self) -> Zeroizing<[u8; DATA_KEY_BYTES]> {
-        // There is always one: no constructor makes it without.
+        // Every constructor guarantees at least one key.
         self.0.first().cloned().unwrap_or_default()
     }
 
-    /// Whether a rotation is not finished: see [`crate::Replica::reseal`].
+    /// Returns whether a rotation is in progress. See [`crate::Replica::reseal`].
     pub fn is_rotating(&self) -> bool {
         self.0.len() > 1
     }
 
-    /// Forgets all keys.
+    /// Zeroizes and removes all keys.
     pub(crate) fn wipe(&mut self) {
         self.0.clear();
     }
 
-    /// All keys, the newest first.
+    /// Iterates over the keys, newest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8; DATA_KEY_BYTES]> {
         self.0.iter().map(|key| &**key)
     }

@@ -1,7 +1,7 @@
-//! The platform of a replica: where its files lie, which thread does the work that blocks, and when it wakes.
+//! Platform abstraction for a replica's file I/O, blocking work and timers.
 //!
-//! Normally that is the host. When a group is simulated, it is a disk in memory: work is then done on the caller's thread and
-//! takes only simulated time.
+//! Production uses the host. Simulations use an in-memory disk, run blocking work on the calling thread and consume only
+//! simulated time.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -22,10 +22,10 @@ use super::processor::Processor;
 use super::simulated::Disk;
 use crate::transport::ChunkStream;
 
-/// Chunks of a snapshot made ahead of the network.
+/// Number of snapshot chunks buffered ahead of the network.
 const CHUNK_BUFFER: usize = 2;
 
-/// The host, or what stands for it.
+/// The real host or a simulated disk and CPU.
 #[derive(Clone, Default)]
 pub(crate) enum Platform {
     #[default]
@@ -34,11 +34,11 @@ pub(crate) enum Platform {
     Simulated(Disk, Processor),
 }
 
-/// Takes a chunk; false: nobody wants more.
+/// Callback that consumes a chunk. Returns `false` if the receiver is closed.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Vec<u8>) -> bool;
 
 impl Platform {
-    /// Opens, or creates, the database in `dir`. Blocking.
+    /// Opens or creates the database in `dir`. Blocking.
     pub(crate) fn open_log(&self, kind: Backend, dir: &Path) -> io::Result<Arc<dyn LogBackend>> {
         match self {
             Self::Host => {
@@ -51,9 +51,8 @@ impl Platform {
         }
     }
 
-    /// Replaces the file `name` in `dir` as a whole: what `write` writes is on disk under that name
-    /// when it returns, or what was there before still is. On a full disk `write` is called again with a
-    /// part of the reserve. Blocking.
+    /// Atomically and durably replaces the file `name` in `dir` with the output of `write`. If the disk is full,
+    /// releases reserved space and calls `write` again. Blocking.
     pub(crate) fn replace(
         &self,
         dir: &Path,
@@ -77,7 +76,7 @@ impl Platform {
         }
     }
 
-    /// What the disk of `dir` has left.
+    /// Returns the disk space of the filesystem that contains `dir`.
     pub(crate) fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
         match self {
             Self::Host => DiskSpace::measure(dir),
@@ -86,7 +85,7 @@ impl Platform {
         }
     }
 
-    /// Bytes that a snapshot in `dir` may have.
+    /// Returns the number of bytes available for a snapshot in `dir`.
     pub(crate) fn writable_bytes(&self, dir: &Path) -> io::Result<u64> {
         match self {
             Self::Host => writable_bytes(dir),
@@ -95,7 +94,7 @@ impl Platform {
         }
     }
 
-    /// Opens a file; `None` if there is none. Blocking.
+    /// Opens a file for reading, or returns `None` if it does not exist. Blocking.
     pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Box<dyn Read>>> {
         match self {
             Self::Host => match File::open(path) {
@@ -108,7 +107,7 @@ impl Platform {
         }
     }
 
-    /// Sleeps for this time, and wakes as soon as there is a processor.
+    /// Sleeps for `duration` plus any simulated scheduling delay.
     pub(crate) async fn sleep(&self, duration: Duration) {
         let delay = match self {
             Self::Host => Duration::ZERO,
@@ -118,7 +117,7 @@ impl Platform {
         tokio::time::sleep(duration + delay).await;
     }
 
-    /// Does work that blocks. An error: it panicked, or the power failed meanwhile.
+    /// Runs blocking work. Fails if the work panics or a simulated power loss occurs.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -133,7 +132,7 @@ impl Platform {
         }
     }
 
-    /// A stream of what `make`, which blocks, puts out.
+    /// Runs the blocking function `produce` and returns its chunks as a stream.
     pub(crate) fn stream(&self, produce: impl FnOnce(Sink<'_>) + Send + 'static) -> ChunkStream {
         match self {
             Self::Host => {

@@ -1,8 +1,8 @@
-//! The log in redb, every commit with `Durability::Immediate`.
+//! Log backend based on redb. Every commit uses `Durability::Immediate`.
 //!
-//! The database checks its pages only after a crash: a damaged key or count would otherwise make
-//! records vanish. So a manifest, written with every commit, holds the named records and says which
-//! log records there are; what it says is checked when the database is opened.
+//! redb only verifies its pages after a crash, so a corrupted key or count could silently drop records. To detect this,
+//! every commit also writes a manifest with the named records and the range of log records. The manifest is verified
+//! when the database is opened.
 
 mod file;
 
@@ -25,10 +25,10 @@ const MANIFEST: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("manifes
 const MANIFEST_KEY: &str = "manifest";
 const CHECKSUM_LEN: usize = 4;
 
-/// The log's tail is cached above this layer, so pages are read again only when a follower lags.
+/// Page cache size. The log tail is cached above this layer, so pages are only reread for lagging followers.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// The manifest: all that must be in the database.
+/// Expected contents of the database.
 #[derive(Clone, PartialEq, Message)]
 struct Manifest {
     #[prost(btree_map = "string, bytes", tag = "1")]
@@ -42,7 +42,7 @@ struct Manifest {
 }
 
 impl Manifest {
-    /// The same named records, with what is in the log now.
+    /// Returns the manifest with the log range and record count updated from `log`.
     fn with_log_range<E: Display>(
         self,
         log: &impl ReadableTable<u64, &'static [u8]>,
@@ -89,15 +89,15 @@ impl Redb {
         Ok(Self { full_disk, ..Self::verify(database, path)? })
     }
 
-    /// Makes the file aside and names it when it is whole: a power cut while a database is begun
-    /// leaves none, never one that cannot be opened.
+    /// Creates the database under a temporary name and then renames it, so that a power loss during initialization
+    /// cannot leave an unreadable database.
     fn create(dir: &Path, path: &Path) -> io::Result<()> {
         let temp_path = path.with_extension("part");
         match std::fs::remove_file(&temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        // A new log is nothing that must go on.
+        // Creating a new log is not critical, so fail if the disk is full.
         let full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
         swarm_disk::check(dir, swarm_disk::Level::Full).map_err(full)?;
         let file = PreallocatedFile::open(&temp_path, Arc::default())
@@ -107,7 +107,7 @@ impl Redb {
         swarm_disk::rename(&temp_path, path)
     }
 
-    /// On a disk of the caller's own; begins the database if it was not begun.
+    /// Opens a database on custom storage, initializing it if necessary.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn with_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
         let path = PathBuf::from(FILE);
@@ -118,7 +118,7 @@ impl Redb {
         if tables == 0 { Self::initialize(database, path) } else { Self::verify(database, path) }
     }
 
-    /// On a disk of the test's own that holds a database.
+    /// Opens an existing database on custom storage.
     #[cfg(test)]
     pub(crate) fn open_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
         let path = PathBuf::from(FILE);
@@ -129,12 +129,12 @@ impl Redb {
     fn initialize(database: Database, path: PathBuf) -> io::Result<Self> {
         let (manifest, full_disk) = (Mutex::default(), Arc::default());
         let backend = Self { database, path, manifest, full_disk };
-        // Opens, and so makes, both tables.
+        // An empty commit creates both tables.
         backend.commit(Vec::new())?;
         Ok(backend)
     }
 
-    /// What the manifest names is there, and nothing else.
+    /// Verifies that the database contents match the manifest.
     fn verify(database: Database, path: PathBuf) -> io::Result<Self> {
         let transaction = database.begin_read().map_err(|e| read_error(&path, e))?;
         let log = transaction.open_table(LOG).map_err(|e| read_error(&path, e))?;
@@ -142,13 +142,13 @@ impl Redb {
         let record = table.get(MANIFEST_KEY).map_err(|e| read_error(&path, e))?;
         let manifest = record.and_then(|record| Manifest::decode_checked(record.value()));
         let corrupted = |reason: &str| {
-            let message = format!("{} is damaged: {reason}", path.display());
+            let message = format!("{} is corrupted: {reason}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, message)
         };
-        let manifest = manifest.ok_or_else(|| corrupted("its manifest is missing or garbled"))?;
+        let manifest = manifest.ok_or_else(|| corrupted("manifest is missing or invalid"))?;
         let actual = manifest.clone().with_log_range(&log, |e| read_error(&path, e))?;
         if actual != manifest {
-            return Err(corrupted("records that its manifest names are missing"));
+            return Err(corrupted("log records do not match the manifest"));
         }
         drop((log, table, transaction));
         Ok(Self { database, path, manifest: Mutex::new(manifest), full_disk: Arc::default() })
@@ -173,12 +173,12 @@ fn io_error(path: &Path, error: impl Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
 }
 
-/// Why a database could not be read, with damage told from what may pass.
+/// Converts a read error, mapping corruption to `InvalidData` to distinguish it from transient errors.
 fn read_error(path: &Path, error: impl Into<redb::Error>) -> io::Error {
     let error = error.into();
     let kind = match &error {
         redb::Error::Corrupted(_) | redb::Error::TableDoesNotExist(_) => io::ErrorKind::InvalidData,
-        // The file ends too early.
+        // The file is truncated.
         redb::Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             io::ErrorKind::InvalidData
         }

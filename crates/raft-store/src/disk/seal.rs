@@ -1,9 +1,10 @@
-//! Seals what lies on disk: AES-256-GCM under keys derived from the node's data keys, and a checksum
-//! around it that tells damage from a wrong key.
+//! Encryption at rest: AES-256-GCM with keys derived from the node's data keys, plus an outer checksum that
+//! distinguishes corruption from a wrong key.
 //!
-//! Each opening of the store, and each rotation of its data key, is an epoch with a key of its own,
-//! and counts its nonces: no nonce is ever used twice. Record: crc32 (4) · id of the data key (8) ·
-//! epoch (16) · counter (8) · ciphertext and tag. All integers big-endian.
+//! Opening the store or rotating the data key starts a new epoch with its own derived key and nonce counter, so nonces
+//! are never reused.
+//!
+//! Record layout: CRC-32 (4 bytes), data key ID (8), epoch (16), counter (8), ciphertext and tag. Integers are big-endian.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,25 +26,25 @@ const EPOCH_LEN: usize = 16;
 const COUNTER_LEN: usize = 8;
 const HEADER_LEN: usize = CHECKSUM_LEN + KEY_ID_LEN + EPOCH_LEN + COUNTER_LEN;
 
-/// Tells data keys apart and nothing else of them.
+/// Identifier of a data key that does not reveal the key.
 type KeyId = [u8; KEY_ID_LEN];
 type Epoch = [u8; EPOCH_LEN];
 type DataKey = [u8; DATA_KEY_BYTES];
 
-/// Why a record cannot be opened.
+/// Error returned when a record cannot be decrypted or decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    #[error("it is cut short")]
+    #[error("data is truncated")]
     Truncated,
-    #[error("its checksum does not match")]
+    #[error("checksum mismatch")]
     Checksum,
-    #[error("it does not open with this data key")]
+    #[error("failed to decrypt with this data key")]
     Decrypt,
-    #[error("its content makes no sense")]
+    #[error("invalid content")]
     Malformed,
 }
 
-/// The epoch that seals new records.
+/// Epoch used to encrypt new records.
 struct ActiveEpoch {
     key_id: KeyId,
     epoch: Epoch,
@@ -51,22 +52,22 @@ struct ActiveEpoch {
     counter: AtomicU64,
 }
 
-/// The keys that open records, by epoch.
+/// Decryption keys.
 #[derive(Default)]
 struct Keyring {
     keys: HashMap<KeyId, Zeroizing<DataKey>>,
-    // Keys of epochs, derived as their records are met.
+    // Cache of epoch keys, derived on first use.
     derived: HashMap<(KeyId, Epoch), Arc<LessSafeKey>>,
 }
 
-/// Seals and opens records.
+/// Encrypts and decrypts records.
 pub(crate) struct Sealer {
     current: ArcSwap<ActiveEpoch>,
     ring: Mutex<Keyring>,
 }
 
 impl Sealer {
-    /// Seals under the newest of `keys`, opens what any of them sealed.
+    /// Creates a sealer that encrypts with the newest of `keys` and decrypts with any of them.
     pub(crate) fn new(keys: &DataKeys) -> io::Result<Self> {
         let mut ring = Keyring::default();
         let mut newest = None;
@@ -75,12 +76,12 @@ impl Sealer {
             ring.keys.insert(key_id, Zeroizing::new(*key));
             newest.get_or_insert((key_id, key));
         }
-        let (key_id, key) = newest.ok_or_else(|| io::Error::other("there is no data key"))?;
+        let (key_id, key) = newest.ok_or_else(|| io::Error::other("no data key provided"))?;
         let current = ArcSwap::from_pointee(ActiveEpoch::new(key_id, key)?);
         Ok(Self { current, ring: Mutex::new(ring) })
     }
 
-    /// Seals under a new data key from now on; the earlier ones still open.
+    /// Switches encryption to a new data key. Previous keys remain available for decryption.
     pub(crate) fn rotate(&self, key: &DataKey) -> io::Result<()> {
         let key_id = key_id(key)?;
         let next = ActiveEpoch::new(key_id, key)?;
@@ -89,13 +90,13 @@ impl Sealer {
         Ok(())
     }
 
-    /// Whether the record lies under another data key than the current one.
+    /// Returns whether the record is encrypted with a key other than the current one.
     pub(crate) fn is_outdated(&self, record: &[u8]) -> bool {
         let id = record.get(CHECKSUM_LEN..CHECKSUM_LEN + KEY_ID_LEN);
         id.is_some_and(|id| *id != self.current.load().key_id)
     }
 
-    /// Forgets all data keys but the current one.
+    /// Removes all data keys except the current one.
     pub(crate) fn remove_old_keys(&self) {
         let current = self.current.load().key_id;
         let mut ring = self.ring();
@@ -107,7 +108,7 @@ impl Sealer {
         self.ring.lock()
     }
 
-    /// Seals `plain`; `context` (what and where it is) must be the same when it is opened.
+    /// Encrypts `plaintext`. `context` identifies the record's type and position, and must match on decryption.
     pub(crate) fn seal(&self, context: &[u8], plaintext: &[u8]) -> io::Result<Vec<u8>> {
         let current = self.current.load();
         let counter = current.counter.fetch_add(1, Ordering::Relaxed);
@@ -124,14 +125,14 @@ impl Sealer {
                 Aad::from(context),
                 &mut record[HEADER_LEN..],
             )
-            .map_err(|_| io::Error::other("cannot seal a record"))?;
+            .map_err(|_| io::Error::other("failed to encrypt record"))?;
         record.extend_from_slice(tag.as_ref());
         let checksum = checksum(context, &record[CHECKSUM_LEN..]);
         record[..CHECKSUM_LEN].copy_from_slice(&checksum.to_be_bytes());
         Ok(record)
     }
 
-    /// Opens a record.
+    /// Verifies and decrypts a record.
     pub(crate) fn open(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, RecordError> {
         let (stored, rest) =
             record.split_first_chunk::<CHECKSUM_LEN>().ok_or(RecordError::Truncated)?;
@@ -153,14 +154,14 @@ impl Sealer {
         Ok(body)
     }
 
-    /// The record sealed anew under the current key.
+    /// Re-encrypts a record with the current key.
     pub(crate) fn reseal(&self, context: &[u8], record: &[u8]) -> io::Result<Vec<u8>> {
         let plaintext = self.open(context, record).map(Zeroizing::new);
         let to_io_error = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         self.seal(context, &plaintext.map_err(to_io_error)?)
     }
 
-    /// Key of an epoch; `None` if its data key is not known.
+    /// Returns the key for an epoch, or `None` if its data key is unknown.
     fn epoch_key(&self, key_id: KeyId, epoch: Epoch) -> Option<Arc<LessSafeKey>> {
         let mut ring = self.ring();
         if let Some(key) = ring.derived.get(&(key_id, epoch)) {
@@ -175,14 +176,14 @@ impl Sealer {
 impl ActiveEpoch {
     fn new(key_id: KeyId, key: &DataKey) -> io::Result<Self> {
         let mut epoch = Epoch::default();
-        rand::fill(&mut epoch).map_err(|_| io::Error::other("no randomness from the system"))?;
+        rand::fill(&mut epoch).map_err(|_| io::Error::other("failed to generate random bytes"))?;
         let key = derive(key, &epoch)?;
         Ok(Self { key_id, epoch, key, counter: AtomicU64::new(0) })
     }
 }
 
 fn derive_error(_: aws_lc_rs::error::Unspecified) -> io::Error {
-    io::Error::other("cannot derive a sealing key")
+    io::Error::other("failed to derive encryption key")
 }
 
 fn derive(data_key: &DataKey, epoch: &Epoch) -> io::Result<LessSafeKey> {
@@ -191,7 +192,7 @@ fn derive(data_key: &DataKey, epoch: &Epoch) -> io::Result<LessSafeKey> {
     Ok(LessSafeKey::new(UnboundKey::from(okm)))
 }
 
-/// Length of what is derived to tell keys apart.
+/// HKDF output length for key IDs.
 struct IdLength;
 
 impl hkdf::KeyType for IdLength {

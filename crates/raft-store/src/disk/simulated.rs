@@ -1,5 +1,4 @@
-//! A disk that holds a replica's database and snapshot in memory, takes its time, and loses at a
-//! power cut what no completed sync covers.
+//! Simulated in-memory disk for a replica's database and snapshot. It models latency and loses unsynced data on power loss.
 
 mod file;
 
@@ -19,18 +18,18 @@ use super::database::LogBackend;
 use super::redb::Redb;
 use file::VolatileFile;
 
-/// How long the next operation takes.
+/// Callback that returns the latency of the next operation.
 pub type Latency = Box<dyn FnMut() -> Duration + Send>;
 
-/// A disk. Copies share it.
+/// Simulated disk. Clones share the same state.
 #[derive(Clone)]
 pub struct Disk(Arc<Mutex<DiskState>>);
 
 struct DiskState {
-    /// The file that the database lies in.
+    /// File that backs the database.
     database_file: VolatileFile,
     files: BTreeMap<String, Vec<u8>>,
-    /// What replaced files held before, oldest first, while it may still come back.
+    /// Previous contents of files with a replacement that is not durable yet, oldest first.
     replaced: Vec<(String, Option<Vec<u8>>)>,
     latency: Latency,
     powered_off: bool,
@@ -38,12 +37,12 @@ struct DiskState {
     space: Space,
 }
 
-/// The room that is left on the disk.
+/// Free space accounting.
 #[derive(Default)]
 struct Space {
-    /// Bytes that may still be written; `None`: as many as are wanted.
+    /// Remaining bytes, or `None` if unlimited.
     available: Option<usize>,
-    /// Whether what finds no room waits for it.
+    /// Whether writes block when the disk is full.
     wait_when_full: bool,
     waiting: bool,
 }
@@ -56,34 +55,34 @@ impl Space {
     }
 }
 
-/// A write that waits for room looks again after this time.
+/// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Disk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new(latency: Latency) -> Self {
         Self::from_parts(VolatileFile::from_image(Vec::new()), BTreeMap::new(), latency)
     }
 
-    /// A disk that calls synced what it has not written: with it a group must come to harm.
+    /// Configures the disk to acknowledge syncs without persisting data. Used to verify that tests detect data loss.
     pub fn ignoring_sync(self) -> Self {
         self.state().ignores_sync = true;
         self
     }
 
-    /// Others write to the disk until only so many bytes are left; `None`: they remove all of it again.
+    /// Limits the free space to `available` bytes, as if other files filled the disk. `None` removes the limit.
     pub fn set_free_space(&self, available: Option<usize>) {
         self.state().space.available = available;
     }
 
-    /// What is left, as a disk of a gigabyte says it.
+    /// Returns the free space, assuming a total size of 1 GiB.
     pub(crate) fn disk_space(&self) -> DiskSpace {
         let total = 1 << 30;
         let free = self.state().space.available.map_or(total, |available| available as u64);
         DiskSpace { dir: "disk".into(), free, total, inodes_free: 0, inodes: 0 }
     }
 
-    /// Waits until so many bytes can be written. An error: nobody waits for them any more.
+    /// Waits until `bytes` can be allocated. Fails if the disk is full and waiting is disabled.
     pub(crate) async fn wait_for_space(&self, bytes: usize) -> io::Result<()> {
         loop {
             {
@@ -121,15 +120,15 @@ impl Disk {
         self.0.lock()
     }
 
-    /// Cuts the power: nothing is read or written here any more. The disk as it is found
-    /// afterwards: all that was settled, and of the rest some, none, or torn.
+    /// Simulates a power loss, after which all I/O on this disk fails. Returns the disk as it is after a reboot:
+    /// persisted data is intact, and other writes are randomly applied, lost or torn.
     pub fn cut_power(&self, rng: &mut StdRng, latency: Latency) -> Disk {
         let mut state = self.state();
         state.powered_off = true;
         state.database_file.power_off();
         let image = state.database_file.crash_image(rng);
         let mut files = state.files.clone();
-        // A later replacement cannot survive an earlier one that did not.
+        // Replacements are persisted in order, so losing one also loses all later ones.
         let lost = rng.random_range(0..=state.replaced.len());
         for (name, before) in state.replaced[lost..].iter().rev() {
             match before {
@@ -173,12 +172,12 @@ impl Disk {
         Ok(content.map(|content| Box::new(Cursor::new(content)) as Box<dyn Read>))
     }
 
-    /// Lets others go first, as a thread that has to wake up does.
+    /// Yields to other tasks to model the wakeup of an I/O thread.
     pub(crate) async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }
 
-    /// Waits until all that was synced is on disk for good. An error: the power failed before.
+    /// Waits until all synced data is durable. Fails if a power loss occurs first.
     pub(crate) async fn persist(&self) -> io::Result<()> {
         let delay = (self.state().latency)();
         tokio::time::sleep(delay).await;
@@ -193,10 +192,10 @@ impl Disk {
 }
 
 fn check_power(state: &DiskState) -> io::Result<()> {
-    if state.powered_off { Err(io::Error::other("the power has failed")) } else { Ok(()) }
+    if state.powered_off { Err(io::Error::other("simulated power loss")) } else { Ok(()) }
 }
 
-/// The database on a disk of this kind.
+/// Log backend on a simulated disk.
 struct SimulatedBackend {
     database: Redb,
     disk: Disk,

@@ -1,8 +1,6 @@
-//! The log in sled, for comparison: `flush` alone does not make its file durable, so the file is
-//! synced after it.
+//! Log backend based on sled, for comparison only. sled's `flush` is not durable, so the file is also synced explicitly.
 //!
-//! That closes the power-cut hole, but not that a kill during recovery can leave a folder that
-//! never opens again.
+//! This prevents data loss on power failure, but a crash during recovery can still permanently corrupt the directory.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -53,8 +51,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Log records are one batch, so that no hole can appear; named ones follow only when that one
-    /// is applied.
+    /// Applies log records as a single batch, so that the log cannot have gaps. Named records use a separate batch.
     fn apply(&self, log: &mut sled::Batch) -> io::Result<()> {
         self.log.apply_batch(std::mem::take(log)).map_err(|e| self.failed(e))
     }
@@ -76,7 +73,7 @@ impl LogBackend for Sled {
             match write {
                 Write::Put { index, record } => log.insert(key(index), record),
                 Write::TruncateFrom(index) => {
-                    // What was put before it in this batch must be there to be removed.
+                    // Apply earlier inserts first, so that the removal covers them.
                     self.apply(&mut log)?;
                     self.remove(&mut log, key(index)..)?;
                 }

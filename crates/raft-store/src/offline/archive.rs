@@ -1,10 +1,12 @@
-//! Archives: all tables in one file that may leave the cluster, sealed under a key of its own.
+//! Archives: a single portable file with all tables, encrypted with a separate key. The manager writes archives as
+//! backups, and cluster recovery reads them. All calls are blocking.
 //!
-//! File: magic (8) · key id (8) · salt (32) · checksum of these (4), then frames of length (4), kind
-//! (1) and sealed body: what it covers (c), chunks of data (d), an end (e); nothing comes after it.
-//! The sealing key is derived from the archive key and the salt, the nonce counts the frames, and
-//! each frame is bound to the head: nothing can be changed, moved or cut off unnoticed. Integers are
-//! big-endian. Blocking; written by `manager` for operators, read again when a cluster is recovered.
+//! The header contains the magic (8 bytes), key ID (8), salt (32) and a checksum (4). Each following frame contains a
+//! length (4), a kind (1) and an encrypted body. The frames are metadata (`c`), data chunks (`d`) and a final end marker
+//! (`e`). Integers are big-endian.
+//!
+//! The encryption key is derived from the archive key and the salt, the nonce is the frame number, and the header is
+//! associated data for every frame. Modification, reordering and truncation are therefore detected.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -23,41 +25,41 @@ const MAGIC: &[u8; 8] = b"swsave\x001";
 const KEY_ID_LEN: usize = 8;
 const SALT_LEN: usize = 32;
 const HEADER_LEN: usize = MAGIC.len() + KEY_ID_LEN + SALT_LEN + 4;
-/// A frame holds a chunk, or what the archive covers: at most some thousand members.
+/// Maximum frame size in bytes. A frame contains one chunk, or metadata for up to a few thousand members.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 const _: () = assert!(CHUNK_BYTES < MAX_FRAME_SIZE as usize);
 
-/// What an archive holds.
+/// Metadata of an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ArchiveMeta {
-    /// Log index of the last change in it.
+    /// Log index of the last included change.
     pub index: u64,
-    /// Raft term of that change.
+    /// Raft term of the last included change.
     pub term: u64,
-    /// Clock of the manager that saved it, nanoseconds.
+    /// Wall-clock time of the manager that saved the archive, in nanoseconds.
     pub saved_at_ns: i64,
-    /// The managers at that time.
+    /// Managers at the time the archive was saved.
     pub members: Vec<Member>,
 }
 
-/// Why an archive cannot be written or read.
+/// Error returned when writing or reading an archive.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// Some other kind of file.
-    #[error("this is no snapshot of a swarm")]
+    /// The file is not an archive.
+    #[error("file is not a swarm snapshot")]
     InvalidFormat,
-    /// Sealed under another key: find that one.
-    #[error("this snapshot was made under the key {expected}, the key given is {actual}")]
+    /// The archive is encrypted with a different key.
+    #[error("snapshot is encrypted with key {expected}, but the specified key is {actual}")]
     WrongKey {
-        /// Id of the key that opens it.
+        /// ID of the required key.
         expected: String,
-        /// Id of the key that was tried.
+        /// ID of the specified key.
         actual: String,
     },
-    /// The archive is damaged: use another one.
-    #[error("the snapshot is damaged: {0}")]
+    /// The archive is corrupted and cannot be used.
+    #[error("snapshot is corrupted: {0}")]
     Corrupted(&'static str),
-    /// The file itself.
+    /// Reading or writing the file failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -74,7 +76,7 @@ struct MetaFrame {
     members: Vec<RaftMember>,
 }
 
-/// Short name of an archive key, which tells nothing of the key.
+/// Returns a short identifier for an archive key that does not reveal the key.
 pub fn archive_key_id(key: &[u8; 32]) -> String {
     key_id(key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -88,7 +90,8 @@ fn key_id(key: &[u8; 32]) -> [u8; KEY_ID_LEN] {
     id
 }
 
-/// Writes `view` as an archive, piece by piece, to `emit`. The index of `cover` is the view's.
+/// Encodes `view` as an archive and passes it to `emit` in chunks. The index in `meta` is ignored in favor of the view's
+/// version.
 pub fn write_archive(
     view: &View,
     meta: &ArchiveMeta,
@@ -96,7 +99,7 @@ pub fn write_archive(
     mut emit: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), ArchiveError> {
     let mut salt = [0; SALT_LEN];
-    rand::fill(&mut salt).map_err(|_| io::Error::other("no randomness from the system"))?;
+    rand::fill(&mut salt).map_err(|_| io::Error::other("failed to generate random bytes"))?;
     let header = build_header(key, &salt);
     emit(&header)?;
     let mut frames = FrameCipher::new(key, header)?;
@@ -119,7 +122,7 @@ pub fn write_archive(
     Ok(emit(&frames.seal(b'e', end.encode_to_vec())?)?)
 }
 
-/// Reads and checks all of an archive.
+/// Reads and verifies a complete archive.
 pub fn read_archive(
     mut input: impl Read,
     key: &[u8; 32],
@@ -140,7 +143,7 @@ pub fn read_archive(
         }
     };
     if input.read(&mut [0])? != 0 {
-        return Err(ArchiveError::Corrupted("something comes after its end"));
+        return Err(ArchiveError::Corrupted("unexpected data after the end marker"));
     }
     let state = decoder.finish(first.index, end).map_err(|_| MALFORMED)?;
     let members = first.members.into_iter();
@@ -150,8 +153,8 @@ pub fn read_archive(
     Ok((ArchiveMeta { index, term, saved_at_ns, members }, View(Arc::new(state))))
 }
 
-const MALFORMED: ArchiveError = ArchiveError::Corrupted("its content makes no sense");
-const TRUNCATED: ArchiveError = ArchiveError::Corrupted("it is cut short");
+const MALFORMED: ArchiveError = ArchiveError::Corrupted("invalid content");
+const TRUNCATED: ArchiveError = ArchiveError::Corrupted("data is truncated");
 
 fn build_header(key: &[u8; 32], salt: &[u8; SALT_LEN]) -> [u8; HEADER_LEN] {
     let mut header = [0; HEADER_LEN];
@@ -175,7 +178,7 @@ fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN]
         return Err(TRUNCATED);
     }
     if header[48..] != crc32fast::hash(&header[..48]).to_be_bytes() {
-        return Err(ArchiveError::Corrupted("its head's checksum does not match"));
+        return Err(ArchiveError::Corrupted("header checksum mismatch"));
     }
     let expected = &header[8..16];
     if *expected != key_id(key) {
@@ -185,7 +188,7 @@ fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN]
     Ok(header)
 }
 
-/// Reads until `buffer` is full or the input ends; how much.
+/// Reads until `buffer` is full or EOF is reached. Returns the number of bytes read.
 fn read_full(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while read < buffer.len() {
@@ -199,7 +202,7 @@ fn read_full(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(read)
 }
 
-/// Seals or opens the frames of one archive, in order.
+/// Encrypts or decrypts the frames of one archive in order.
 struct FrameCipher {
     key: LessSafeKey,
     header: [u8; HEADER_LEN],
@@ -208,15 +211,15 @@ struct FrameCipher {
 
 impl FrameCipher {
     fn new(key: &[u8; 32], header: [u8; HEADER_LEN]) -> io::Result<Self> {
-        let derive_error = |_| io::Error::other("cannot derive a sealing key");
+        let derive_error = |_| io::Error::other("failed to derive encryption key");
         let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &header[16..48]);
         let secret = salt.extract(key);
         let okm = secret.expand(&[b"swarm archive frame"], &AES_256_GCM).map_err(derive_error)?;
         Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, number: 0 })
     }
 
-    /// Nonce and bound context of the next frame. Each salt is used for one archive only, so the
-    /// number alone never repeats under a key.
+    /// Returns the nonce and associated data for the next frame. The salt is unique per archive, so a frame number never
+    /// repeats under the same key.
     fn next(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.number.to_be_bytes());
@@ -229,7 +232,7 @@ impl FrameCipher {
     fn seal(&mut self, kind: u8, mut body: Vec<u8>) -> io::Result<Vec<u8>> {
         let (nonce, context) = self.next(kind);
         let sealed = self.key.seal_in_place_append_tag(nonce, Aad::from(context), &mut body);
-        sealed.map_err(|_| io::Error::other("cannot seal a frame"))?;
+        sealed.map_err(|_| io::Error::other("failed to encrypt frame"))?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
         let mut frame = Vec::with_capacity(5 + body.len());
         frame.extend_from_slice(&length.to_be_bytes());
@@ -254,7 +257,7 @@ impl FrameCipher {
         }
         let (nonce, context) = self.next(kind);
         let plaintext = self.key.open_in_place(nonce, Aad::from(context), &mut body);
-        let corrupted = |_| ArchiveError::Corrupted("a part of it does not open");
+        let corrupted = |_| ArchiveError::Corrupted("failed to decrypt frame");
         let length = plaintext.map_err(corrupted)?.len();
         body.truncate(length);
         Ok((kind, body))

@@ -1,7 +1,6 @@
-//! Offline: what the folder of a replica that does not run still holds, and a new group founded on
-//! saved tables.
+//! Offline recovery: reads the directory of a stopped replica and creates a new group from saved tables.
 //!
-//! It changes the tables only by [`amend`], as its caller wants. All of it blocks.
+//! The tables are only modified through [`amend`]. All calls are blocking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,32 +26,31 @@ use crate::tables::state::State;
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// What is left of a replica: its snapshot with every entry of its log applied, also those not
-/// known to be committed here, for the others may have acknowledged them.
+/// State recovered from a stopped replica: its snapshot with all log entries applied. This includes entries not marked
+/// as committed locally, because other members may have acknowledged them.
 #[derive(Debug, Clone)]
 pub struct OfflineReplica {
-    /// The node it ran on; empty if it never was in a group.
+    /// ID of the node that ran the replica. Empty if it never joined a group.
     pub node_id: String,
-    /// The newest term that the replica knew.
+    /// Highest term observed by the replica.
     pub term: u64,
-    /// Term of its last entry.
+    /// Term of the last log entry.
     pub last_term: u64,
-    /// Entries up to this one were known to be committed when it was last written. Those after it
-    /// may or may not have been.
+    /// Last persisted commit index. Later entries may or may not have been committed.
     pub committed: u64,
-    /// The group, as its log has it.
+    /// Group members according to the log.
     pub members: Vec<Member>,
-    /// The tables; their version is the index of the last entry.
+    /// Recovered tables. Their version is the index of the last entry.
     pub view: View,
 }
 
 impl OfflineReplica {
-    /// Reads the folder `dir`. The database may repair itself: give it a copy where that matters.
+    /// Reads the replica in `dir`. Opening the database may repair it, so pass a copy if the original must not be modified.
     pub fn read(dir: &Path, data_keys: &DataKeys) -> Result<Self, StoreError> {
         let kind = Backend::default();
         let path = dir.join(kind.file_name());
         if !path.exists() {
-            return Err(StoreError::Rejected(format!("{} holds no manager's log", dir.display())));
+            return Err(StoreError::Rejected(format!("no raft log found in {}", dir.display())));
         }
         let read = || -> std::io::Result<Self> {
             let sealer = Arc::new(Sealer::new(data_keys)?);
@@ -60,7 +58,7 @@ impl OfflineReplica {
             let metadata = offline::read_metadata(&*backend, &sealer)?;
             let mut tables = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
             if metadata.purged > tables.state.version {
-                let message = format!("{}: its snapshot is older than its log", dir.display());
+                let message = format!("{}: snapshot is older than the log", dir.display());
                 return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
             }
             let next = if tables.last.is_some() || metadata.purged > 0 {
@@ -79,19 +77,19 @@ impl OfflineReplica {
                 view: View(Arc::new(tables.state)),
             })
         };
-        // The database panics at some kinds of damage.
-        let corrupted = || StoreError::Fatal(format!("{} is damaged", path.display()));
+        // redb panics on some kinds of corruption.
+        let corrupted = || StoreError::Fatal(format!("{} is corrupted", path.display()));
         let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
         read.map_err(|_| corrupted())?.map_err(|e| StoreError::Fatal(e.to_string()))
     }
 }
 
-/// Tables brought forward entry by entry.
+/// Tables that are rebuilt by replaying log entries.
 struct Replay {
     state: State,
     last: Option<LogId>,
     membership: Membership,
-    /// Index of the snapshot that they started from.
+    /// Index of the snapshot from which the replay started.
     snapshot: u64,
 }
 
@@ -128,7 +126,7 @@ impl Replay {
                 })?;
                 match apply(&self.state, command, index) {
                     Ok(applied) => self.state = State::clone(&applied.state),
-                    // A refused command changes nothing, as it did where it was proposed.
+                    // A rejected command is a no-op, as it was on the leader.
                     Err(_) => self.state.version = index,
                 }
             }
@@ -142,7 +140,7 @@ impl Replay {
     }
 }
 
-/// `view` with one more transaction, which may write anything: the version goes up by one.
+/// Applies one additional transaction to `view` and increments the version.
 pub fn amend<E: From<StoreError>>(
     view: &View,
     now_ns: i64,
@@ -159,9 +157,9 @@ pub fn amend<E: From<StoreError>>(
     Ok(View(state))
 }
 
-/// Writes into the empty folder `dir`, made if missing, a replica that is the only member of a new
-/// group and holds `view`. `term` must be newer than any that the tables were written in. All of it
-/// is on disk when this returns.
+/// Creates a replica in `dir` that contains `view` and is the only member of a new group. `dir` must be empty and is
+/// created if missing. `term` must be greater than any term in which the tables were written. The data is durable when
+/// this function returns.
 pub fn create_group(
     dir: &Path,
     data_keys: &DataKeys,
@@ -171,7 +169,7 @@ pub fn create_group(
 ) -> Result<(), StoreError> {
     let kind = Backend::default();
     if dir.join(kind.file_name()).exists() {
-        let message = format!("{} holds a manager's log already", dir.display());
+        let message = format!("{} already contains a raft log", dir.display());
         return Err(StoreError::Rejected(message));
     }
     let write = || -> std::io::Result<()> {
@@ -185,7 +183,7 @@ pub fn create_group(
         let last_membership = StoredMembership::new(Some(log_id), membership);
         let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership };
         SnapshotFile::new(dir, Arc::clone(&sealer)).write(&meta, &view.0)?;
-        // Last: without a log the folder does not count.
+        // Create the log last, because a directory without a log is ignored.
         let backend: Arc<dyn LogBackend> = backend::open(kind, dir)?;
         let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.clone() };
         offline::initialize(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))

@@ -1,5 +1,5 @@
-//! Whether a replica takes in more entries. While its disk is full only so many that its log can still
-//! write what must go on: votes, and the mark of what it is cut to.
+//! Admission control for log entries. On a full disk, entries are only accepted while enough space remains for critical
+//! writes: votes and the purge marker.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use super::log::Log;
 use crate::disk::platform::Platform;
 use crate::error::StoreError;
 
-/// The disk and the log of a replica.
+/// Disk space checks for a replica.
 #[derive(Clone)]
 pub(crate) struct Admission {
     pub(crate) dir: PathBuf,
@@ -18,15 +18,15 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// An error while the disk is as good as full.
+    /// Fails if the disk is nearly full.
     pub(crate) fn check_disk(&self) -> Result<(), InsufficientSpace> {
-        // A disk that does not tell says so itself when it is written to.
+        // If the query fails, rely on the write itself to report a full disk.
         let space = self.platform.disk_space(&self.dir);
         space.map_or(Ok(()), |space| space.check(Level::Full, 0))
     }
 
-    /// An error if a snapshot of so many bytes would have to wait for room. What waits is not answered, and
-    /// a leader takes the replica for dead meanwhile.
+    /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not respond, so the
+    /// leader would consider it down.
     pub(crate) fn check_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
         let writable = self.platform.writable_bytes(&self.dir).unwrap_or(u64::MAX);
         match (writable < bytes, self.platform.disk_space(&self.dir)) {
@@ -35,7 +35,7 @@ impl Admission {
         }
     }
 
-    /// An error if no entry is to be written now.
+    /// Fails if new entries cannot currently be accepted.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let disk = self.check_disk();
         let writable = || self.platform.writable_bytes(&self.dir).unwrap_or(0);
@@ -43,7 +43,7 @@ impl Admission {
             Ok(())
         } else {
             Err(disk.map_or_else(StoreError::from, |()| {
-                StoreError::Rejected("the log waits for its disk".to_owned())
+                StoreError::Rejected("raft log is waiting for disk space".to_owned())
             }))
         }
     }

@@ -1,4 +1,4 @@
-//! A running Raft core in this crate's terms: proposes commands, confirms reads, tells who leads and which members answer.
+//! Wrapper around the running Raft core: proposes commands, confirms reads, and reports leadership and member reachability.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,25 +19,25 @@ use crate::error::StoreError;
 use crate::member::{Leadership, Member, MemberState};
 use crate::quorum::QuorumStatus;
 
-/// The error text once the core has stopped.
+/// Error message used after the Raft core has stopped.
 pub(crate) const STOPPED: &str = "the raft core has stopped";
 
-/// A Raft core and what it was configured with.
+/// Raft core and its configuration.
 pub(crate) struct Consensus {
     pub(crate) raft: Raft,
     pub(crate) raft_id: u64,
-    /// Whether the log on disk was that of a group when it was opened.
+    /// Whether the log on disk already belonged to a group when it was opened.
     pub(crate) resumed: bool,
-    /// Whether there is room for what is proposed.
+    /// Disk space checks for proposals.
     pub(crate) admission: Admission,
     pub(crate) timer: ElectionTimer,
-    /// How long a write or a read may wait for a majority.
+    /// Maximum time that a write or read waits for a majority.
     pub(crate) commit_timeout: Duration,
 }
 
-/// Why a proposal was not applied.
+/// Error returned when a proposal is not applied.
 pub(crate) enum ProposeError {
-    /// Nothing was changed: decide again.
+    /// The state is unchanged and the transaction can be retried.
     Retry(StoreError),
     Failed(StoreError),
 }
@@ -47,12 +47,12 @@ impl Consensus {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Whether any membership ever reached this replica.
+    /// Returns whether this replica has ever received a membership.
     pub(crate) fn in_group(&self) -> bool {
         self.resumed || self.metrics().membership_config.nodes().next().is_some()
     }
 
-    /// The term this replica leads, once all that was committed before it is applied here.
+    /// Returns the term in which this replica is the leader, after waiting for all entries from previous terms to be applied.
     pub(crate) async fn leader_term(&self) -> Result<u64, StoreError> {
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + self.commit_timeout;
@@ -74,7 +74,7 @@ impl Consensus {
         }
     }
 
-    /// As [`Self::leading`], but waits for the election first.
+    /// Like [`Self::leader_term`], but first waits for this replica to be elected.
     pub(crate) async fn wait_for_leadership(&self) -> Result<(), StoreError> {
         let elected = async {
             let mut metrics = self.raft.metrics();
@@ -86,20 +86,20 @@ impl Consensus {
         timeout(self.commit_timeout, elected).await.unwrap_or_else(|_| Err(self.no_quorum()))
     }
 
-    /// Whether this replica leads this term, with all applied that was committed before it.
+    /// Returns whether this replica is the leader in `term` and has applied all entries from previous terms.
     pub(crate) fn is_leader_in(&self, term: u64) -> bool {
         let metrics = self.raft.metrics();
         let current = metrics.borrow_watched();
         is_elected(&current) && is_caught_up(&current) && current.current_term == term
     }
 
-    /// Index of the last entry of the log, 0 for an empty one. May lag a little.
+    /// Returns the index of the last log entry, or 0 if the log is empty. The value may be slightly stale.
     pub(crate) fn last_log_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
-    /// Proposes a command that was decided in `term`, and waits, however long, until it is applied
-    /// here or never will be.
+    /// Proposes a command that was built in `term`. Waits without a timeout until it is applied locally or has
+    /// definitely failed.
     pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), ProposeError> {
         self.admission.check().map_err(ProposeError::Failed)?;
         let (responder, reply) = ProgressResponder::complete_only();
@@ -113,7 +113,7 @@ impl Consensus {
 
     fn map_write_error(&self, error: &ClientWriteError<Types>) -> ProposeError {
         match error {
-            // Leadership went away and came back between deciding and proposing.
+            // Leadership was lost and regained between building and proposing the command.
             ClientWriteError::ForwardToLeader(forward)
                 if forward.leader_id == Some(self.raft_id) =>
             {
@@ -122,33 +122,31 @@ impl Consensus {
             ClientWriteError::ForwardToLeader(forward) => {
                 ProposeError::Failed(self.forward_error(forward))
             }
-            // Another leader took over; the command may have reached it.
+            // A new leader took over and may have received the command.
             _ => ProposeError::Failed(StoreError::Timeout { waited: self.commit_timeout }),
         }
     }
 
-    /// Waits until all that was acknowledged anywhere before this call is applied here.
+    /// Waits until all writes acknowledged before this call are applied locally.
     pub(crate) async fn read_barrier(&self) -> Result<(), StoreError> {
         self.barrier().await.map(|_| ())
     }
 
-    /// Confirms what was decided in `term` and writes nothing: nobody else has led since.
+    /// Confirms, without writing, that this replica has been the only leader since `term`.
     pub(crate) async fn confirm(&self, term: u64) -> Result<(), ProposeError> {
         match self.barrier().await {
             Ok(current_term) if current_term == term => Ok(()),
-            // Leadership went away and came back.
-            Ok(_) => {
-                Err(ProposeError::Retry(StoreError::Rejected("another term has begun".into())))
-            }
+            // Leadership was lost and regained.
+            Ok(_) => Err(ProposeError::Retry(StoreError::Rejected("raft term changed".into()))),
             Err(error) => Err(ProposeError::Failed(error)),
         }
     }
 
-    /// As [`Self::read_barrier`]; the term that this replica leads.
+    /// Like [`Self::read_barrier`], but returns the leader's term.
     async fn barrier(&self) -> Result<u64, StoreError> {
         let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         match timeout(self.commit_timeout, read).await {
-            // The index to read at belongs to the leadership that gave it.
+            // The read index carries the term of the leader that issued it.
             Ok(Ok(read)) => Ok(read.log_id().leader_id.term),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(self.forward_error(&forward))
@@ -172,11 +170,11 @@ impl Consensus {
         }
     }
 
-    /// The error that names the managers that do not answer.
+    /// Returns a no-quorum error that lists the unreachable managers.
     pub(crate) fn no_quorum(&self) -> StoreError {
         let members = self.members();
         let metrics = self.metrics();
-        // While the voters are changed, a majority of the old ones and of the new ones must answer.
+        // Joint consensus requires a majority of both the old and the new voters.
         let configs = metrics.membership_config.membership().get_joint_config();
         let status_for = |voters: &BTreeSet<u64>| {
             let voter = |m: &&MemberState| voters.contains(&m.member.raft_id);
@@ -184,16 +182,17 @@ impl Consensus {
         };
         let statuses: Vec<QuorumStatus<'_>> = configs.iter().map(status_for).collect();
         let failing = statuses.iter().find(|statuses| !statuses.has_quorum()).or(statuses.first());
-        let reason =
-            failing.map_or_else(|| "there are no managers".to_owned(), QuorumStatus::to_string);
+        let reason = failing
+            .map_or_else(|| "the cluster has no managers".to_owned(), QuorumStatus::to_string);
         StoreError::NoQuorum { reason }
     }
 
-    /// All members, ordered by Raft id.
+    /// Returns all members, ordered by Raft ID.
     pub(crate) fn members(&self) -> Vec<MemberState> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
-        // While it is let in or removed, a majority of either group must be had without it.
+        // A member that is being added or removed is not reported as a voter, because it is missing from one of the
+        // joint configurations.
         let configs = membership.get_joint_config();
         let (is_leader, lease) = (is_elected(&metrics), self.timer.lease());
         let is_reachable = |id: &u64| match (&metrics.heartbeat, &metrics.replication) {
@@ -214,20 +213,20 @@ impl Consensus {
         states.collect()
     }
 
-    /// Who is in the group and where, ordered by Raft id.
+    /// Returns the identity and address of all members, ordered by Raft ID.
     pub(crate) fn group(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
         let current = metrics.borrow_watched();
         current.membership_config.nodes().map(|(id, address)| address.member(*id)).collect()
     }
 
-    /// Index up to which each member's log is known to equal the leader's; empty on others.
+    /// Returns the match index of each member. Empty on followers.
     pub(crate) fn match_indexes(&self) -> BTreeMap<u64, u64> {
         let replication = self.metrics().replication.unwrap_or_default();
         replication.into_iter().filter_map(|(id, log_id)| Some((id, log_id?.index))).collect()
     }
 
-    /// Who leads. This replica counts as leading only while a majority answers it.
+    /// Returns the leadership status. This replica is only reported as the leader while a majority responds to it.
     pub(crate) fn leadership(&self) -> Leadership {
         let metrics = self.metrics();
         let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
@@ -244,12 +243,12 @@ impl Consensus {
     }
 }
 
-/// Whether this replica was elected and knows of no later election.
+/// Returns whether this replica was elected and has not observed a later election.
 pub(crate) fn is_elected(metrics: &RaftMetrics<Types>) -> bool {
     metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)
 }
 
-/// Whether an entry of the current term is applied: then all before it is.
+/// Returns whether an entry of the current term is applied, which implies that all earlier entries are.
 fn is_caught_up(metrics: &RaftMetrics<Types>) -> bool {
     metrics.last_applied.is_some_and(|log_id| log_id.leader_id.term == metrics.current_term)
 }

@@ -1,8 +1,8 @@
-//! When a leader sends heartbeats, and when a member calls an election.
+//! Heartbeat and election timers.
 //!
-//! The library leaves both to this module, because its own timers take a busy machine for a dead leader. Here a member that
-//! could not listen blames nobody for silence ([`silence`]), and a leader that is answered late asks for patience ([`answers`]).
-//! Who is elected, and whether by a majority, remains the library's affair.
+//! These replace openraft's timers, which mistake an overloaded machine for a failed leader. A follower does not count
+//! time during which it was not scheduled ([`follower`]), and a leader that receives slow responses requests a longer
+//! election timeout ([`leader`]). openraft still runs the elections themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) mod timeouts;
 
 use timeouts::Timeouts;
 
-/// Copies share it.
+/// Heartbeat and election timer. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct ElectionTimer(Arc<Shared>);
 
@@ -37,11 +37,11 @@ struct Shared {
 struct State {
     timeouts: Timeouts,
     follower: FollowerTimer,
-    /// While this member leads.
+    /// Only set while this member is the leader.
     leader: Option<LeaderTimer>,
 }
 
-/// What is due.
+/// Action to trigger when a timer expires.
 enum TimerEvent {
     Heartbeat,
     Election,
@@ -58,7 +58,7 @@ impl ElectionTimer {
         Self(Arc::new(Shared { platform, state }))
     }
 
-    /// Sees to heartbeats and elections until the core stops.
+    /// Triggers heartbeats and elections until the core stops.
     pub(crate) async fn run(self, raft: Raft) {
         loop {
             let delay = self.0.state.lock().next_tick();
@@ -69,24 +69,24 @@ impl ElectionTimer {
                 Some(TimerEvent::Election) => raft.trigger().elect(true).await,
                 None => continue,
             };
-            // A core that waits for its disk is not asked for the same again before it has come round.
+            // Wait for the core to process the trigger, so that triggers do not pile up while it is blocked on disk I/O.
             if result.is_err() || raft.with_raft_state(|_| ()).await.is_err() {
                 return;
             }
         }
     }
 
-    /// The leader has sent something. With a heartbeat it says how patient its followers are to be.
+    /// Records contact from the leader. Heartbeats also carry the requested election timeout.
     pub(crate) fn record_contact(&self, election_timeout: Option<Duration>) {
         self.0.state.lock().follower.record_contact(Instant::now(), election_timeout);
     }
 
-    /// This member has voted for another.
+    /// Resets the timer after this member has voted for another candidate.
     pub(crate) fn clear_leader(&self) {
         self.0.state.lock().follower.clear_leader(Instant::now());
     }
 
-    /// Whether this member counts on the present leader, which may be itself, and wants no other.
+    /// Returns whether the current leader, which may be this member, is considered alive. If so, other candidates are rejected.
     pub(crate) fn has_live_leader(&self) -> bool {
         let (state, now) = (self.0.state.lock(), Instant::now());
         match &state.leader {
@@ -95,7 +95,7 @@ impl ElectionTimer {
         }
     }
 
-    /// The patience that a heartbeat asks for; `None`: none is to be sent now.
+    /// Returns the election timeout to request in a heartbeat, or `None` if heartbeats are paused.
     pub(crate) fn heartbeat_timeout(&self) -> Option<Duration> {
         let state = self.0.state.lock();
         match &state.leader {
@@ -104,8 +104,8 @@ impl ElectionTimer {
         }
     }
 
-    /// After so long without an answer a member does not count as reachable, and a leader that no majority answers does not
-    /// count as one: by then another may have been elected.
+    /// Returns the time without a response after which a member is considered unreachable. A leader without a quorum
+    /// response for this long is no longer reported as the leader, because a new one may have been elected.
     pub(crate) fn lease(&self) -> Duration {
         let state = self.0.state.lock();
         state.timeouts.with_jitter(state.election_timeout(), 1.0)

@@ -1,4 +1,4 @@
-//! What a follower makes of its leader's calls.
+//! Follower-side handling of leader RPCs.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -11,16 +11,17 @@ use super::{Types, Vote};
 use crate::error::StoreError;
 
 impl Consensus {
-    /// Takes note of a leader that has sent something; with a heartbeat, also of how patient it wants its followers to be.
+    /// Records contact from a leader. Heartbeats also carry the election timeout that the leader requests.
     pub(crate) fn record_contact(&self, vote: &Vote, timeout: Option<Duration>) {
-        // One that was replaced is no leader.
+        // Ignore leaders from earlier terms.
         if vote.leader_id.term >= self.raft.metrics().borrow_watched().current_term {
             self.timer.record_contact(timeout);
         }
     }
 
-    /// Answers a heartbeat as soon as the core has taken it in. The library answers once all that came before is on disk: then
-    /// a leader would lose its followers to slow disks. This answer says that the leader is followed, and nothing of the log.
+    /// Responds to a heartbeat as soon as the core has processed it. openraft only responds after all earlier entries
+    /// are flushed, so slow disks would cause the leader to lose its followers. This response only acknowledges
+    /// leadership and carries no log information.
     pub(crate) async fn handle_heartbeat(
         &self,
         heartbeat: AppendEntriesRequest<Types>,
@@ -28,14 +29,14 @@ impl Consensus {
         let fatal = |error: &dyn std::fmt::Display| StoreError::Fatal(error.to_string());
         let vote = heartbeat.vote;
         let mut response = pin!(self.raft.append_entries(heartbeat));
-        // Asked after the heartbeat was sent to the core, and so answered after it was taken in.
+        // This query is queued after the heartbeat, so it completes after the heartbeat is processed.
         let accepted = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
         let accepted = tokio::select! {
             biased;
             response = &mut response => return response.map_err(|error| fatal(&error)),
             accepted = accepted => accepted.map_err(|error| fatal(&error))?,
         };
-        // What the core refuses, it refuses before it says whom it follows.
+        // If the core rejects the heartbeat, that response is ready before the query completes.
         tokio::select! {
             biased;
             response = &mut response => response.map_err(|error| fatal(&error)),

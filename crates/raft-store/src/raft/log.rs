@@ -1,9 +1,8 @@
-//! The Raft log: its tail in memory, all of it sealed on disk, written by one thread.
+//! Raft log storage. The full log is encrypted on disk and written by a single thread, and its tail is cached in memory.
 //!
-//! Whatever waits when the writer comes round is one batch and one fsync. Nothing is acknowledged
-//! before its batch is on disk; after a failed write nothing is acknowledged ever again. The whole
-//! log is read and checked when it is opened: it is short, because it is purged after every
-//! snapshot.
+//! The writer combines all queued jobs into one batch with one fsync. Writes are only acknowledged once their batch is
+//! durable, and never again after a write has failed. The full log is read and verified on open, which is cheap because
+//! it is purged after every snapshot.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -36,22 +35,21 @@ pub(crate) mod offline;
 mod sizes;
 mod writer;
 
-/// Entries kept in memory after they are on disk: what followers that keep up, and the state
-/// machine, still read.
+/// Maximum bytes of durable entries cached for up-to-date followers and the state machine.
 const CACHE_BYTES: usize = 8 << 20;
-/// Most that one read for replication returns, unless a single entry is larger.
+/// Maximum bytes returned by one replication read, unless a single entry is larger.
 const READ_BYTES: usize = 1 << 20;
-/// One pass of reading at start, or of sealing anew.
+/// Bytes read per batch at startup and during re-encryption.
 const SCAN_BYTES: usize = 8 << 20;
 
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const IDENTITY: &str = "identity";
-/// All named records.
+/// Names of all named records.
 const RECORD_NAMES: [&str; 4] = [VOTE, COMMITTED, PURGED, IDENTITY];
 
-/// The log. Copies share it.
+/// Handle to the Raft log. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Log(Arc<Shared>);
 
@@ -59,29 +57,28 @@ struct Shared {
     tail: Mutex<Tail>,
     jobs: mpsc::UnboundedSender<Job>,
     platform: Platform,
-    // Taken when the log is closed, so that the file is free again whoever still holds a copy.
+    // Cleared on close, so that the file is released even if clones still exist.
     backend: Mutex<Option<Arc<dyn LogBackend>>>,
     sealer: Arc<Sealer>,
     fatal: watch::Sender<Option<String>>,
-    /// Set when it is to be closed: what fails from then on harms nobody.
+    /// Set during shutdown, when write failures are no longer fatal.
     closing: AtomicBool,
 }
 
-/// The part of the log that is in memory.
+/// In-memory part of the log.
 #[derive(Default)]
 struct Tail {
     entries: BTreeMap<u64, Entry>,
     bytes: usize,
-    /// Of all entries, also those that are only on disk.
+    /// Sizes of all entries, including entries that are no longer cached.
     sizes: EntrySizes,
-    /// Entries below this index are on disk.
+    /// Entries below this index are durable.
     durable: u64,
     last: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// `committed` is newer than on disk: it goes there with the next batch, never with an fsync of
-    /// its own.
+    /// Whether `committed` has changed since it was persisted. It is written with the next batch and never triggers an fsync.
     committed_dirty: bool,
 }
 
@@ -100,7 +97,7 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest entries that are on disk, down to the bound.
+    /// Evicts the oldest durable entries until the cache is within its limit.
     fn evict(&mut self) {
         while self.bytes > CACHE_BYTES {
             match self.entries.first_key_value() {
@@ -115,7 +112,7 @@ impl Tail {
 }
 
 fn entry_size(entry: &Entry) -> usize {
-    // The constant stands for the map's own cost per entry.
+    // The constant approximates the map overhead per entry.
     64 + match &entry.payload {
         EntryPayload::Normal(command) => command.0.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -129,7 +126,7 @@ fn entry_context(index: u64) -> [u8; 12] {
 }
 
 fn corruption_error(path: &Path, subject: &str, error: RecordError) -> io::Error {
-    let message = format!("{} is damaged: {subject}: {error}", path.display());
+    let message = format!("{} is corrupted: {subject}: {error}", path.display());
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -157,8 +154,8 @@ fn decode_entry(path: &Path, sealer: &Sealer, index: u64, record: &[u8]) -> io::
 }
 
 impl Log {
-    /// Reads and checks all of the log, and whose it is (`None` before that was settled); starts
-    /// its writer. Blocking. Failures later on go to `fatal`.
+    /// Reads and verifies the log and starts the writer. Returns the log and its identity, if one was assigned. Later
+    /// failures are reported through `fatal`. Blocking.
     pub(crate) fn open(
         platform: Platform,
         backend: Arc<dyn LogBackend>,
@@ -182,23 +179,23 @@ impl Log {
         Ok((Self(shared), identity))
     }
 
-    /// Settles whose log it is.
+    /// Persists the identity of the replica that owns the log.
     pub(crate) async fn set_identity(&self, identity: &Identity) -> io::Result<()> {
         self.write_named(IDENTITY, identity.encode_to_vec()).await
     }
 
-    /// Writes what waits, stops the writer and closes the file.
+    /// Flushes pending writes, stops the writer and closes the file.
     pub(crate) async fn close(&self) {
         let (done, closed) = oneshot::channel();
         let backend = self.0.backend.lock().take();
         drop(backend);
         if self.0.jobs.send(Job::Stop(done)).is_ok() {
-            // An error means that the writer has stopped already.
+            // An error means that the writer has already stopped.
             let _ = closed.await;
         }
     }
 
-    /// Seals anew all that lies under earlier data keys.
+    /// Re-encrypts all records that use previous data keys.
     pub(crate) async fn reseal(&self) -> io::Result<()> {
         let mut from = Some(0);
         while let Some(index) = from {
@@ -209,17 +206,17 @@ impl Log {
         Ok(())
     }
 
-    /// Index of the last entry that is only in a snapshot.
+    /// Returns the index of the last purged entry.
     pub(crate) fn purged(&self) -> Option<u64> {
         self.0.tail().purged.map(|log_id| log_id.index)
     }
 
-    /// Bytes of the entries behind this index.
+    /// Returns the total size in bytes of the entries after `index`.
     pub(crate) fn bytes_after(&self, index: Option<u64>) -> u64 {
         self.0.tail().sizes.bytes_after(index)
     }
 
-    /// The last entry that must go for no more than `bytes` to be left, if any must.
+    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
     pub(crate) fn purge_index(&self, bytes: u64) -> Option<u64> {
         self.0.tail().sizes.purge_index(bytes)
     }
@@ -238,9 +235,9 @@ impl Log {
         self.0.jobs.send(job).map_err(|_| closed_error())
     }
 
-    /// Entries from `from` up to, not including, `to`; stops once `limit` bytes are reached.
+    /// Reads the entries in `from..to`, stopping once `limit` bytes are reached.
     async fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
-        // What was purged may still be on disk.
+        // Purged entries may still exist on disk.
         let from = self.purged().map_or(from, |purged| from.max(purged + 1));
         if from >= to {
             return Ok(Vec::new());
@@ -262,7 +259,7 @@ impl Log {
 }
 
 fn closed_error() -> io::Error {
-    io::Error::other("the log is closed")
+    io::Error::other("raft log is closed")
 }
 
 fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
@@ -275,7 +272,7 @@ fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
         sizes: EntrySizes::starting_at(purged.map_or(0, |p| p.index + 1)),
         ..Tail::default()
     };
-    // Whatever is older than the purge mark does not count, even if it is still there.
+    // Ignore any entries that remain before the purge marker.
     let mut next = purged.map_or(0, |p| p.index + 1);
     loop {
         let records = backend.read(next, u64::MAX, SCAN_BYTES)?;
@@ -297,8 +294,8 @@ fn restore(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
     Ok(tail)
 }
 
-/// Records under earlier data keys, from this entry on, sealed anew; and where to go on. The named
-/// ones come with the first entry.
+/// Re-encrypts one batch of records that use previous data keys, starting at index `from`. Returns the writes and the
+/// index at which to continue. The first batch includes the named records.
 fn reseal_batch(
     backend: &dyn LogBackend,
     sealer: &Sealer,
@@ -327,7 +324,7 @@ fn reseal_batch(
     Ok((writes, next))
 }
 
-/// All that the log says, as it would be served.
+/// Returns the entries and the vote as they would be served to Raft.
 #[cfg(test)]
 pub(crate) fn contents(
     backend: &dyn LogBackend,
@@ -338,7 +335,7 @@ pub(crate) fn contents(
 }
 
 impl Tail {
-    /// The cached part of a range, and where it starts.
+    /// Returns the first cached index and the cached entries in the range.
     fn cached(&self, from: u64, to: u64, limit: usize) -> (u64, Vec<Entry>) {
         let start = match self.entries.first_key_value() {
             Some((first, _)) => *first,
@@ -375,7 +372,7 @@ impl Shared {
             };
             backend.read(from, to, limit)?.into_iter().map(open).collect()
         };
-        // Its key may have been rotated away between reading and opening: then it lies there anew.
+        // Retry once: a key rotation may have re-encrypted the record and removed its old key after it was read.
         read().or_else(|_| read()).inspect_err(|error| {
             self.fatal.send_if_modified(|fatal| {
                 fatal.is_none() && fatal.replace(error.to_string()).is_none()
@@ -474,15 +471,15 @@ impl RaftLogStorage<Types> for Log {
     async fn purge(&mut self, last_purged: LogId) -> io::Result<()> {
         let plaintext = Position::from(&last_purged).encode_to_vec();
         let marker = Change::Set { name: PURGED, plaintext };
-        // The core sends and answers nothing while it waits for this call, so nobody waits for the disk. Whatever is written
-        // later lies behind it there, and a log that a crash leaves unpurged is purged again.
+        // Do not wait for the write, because the core cannot send or respond during this call. Later writes are ordered
+        // after the purge, and a purge lost in a crash is repeated.
         let (done, _) = oneshot::channel();
         self.send(Job::Change(vec![Change::PurgeTo(last_purged.index), marker], done))?;
         let mut tail = self.0.tail();
         tail.remove_range(..=last_purged.index);
         tail.sizes.purge(last_purged.index);
         tail.purged = Some(last_purged);
-        // A purge after a snapshot from the leader may go beyond the log.
+        // After installing a snapshot from the leader, the purge may extend past the end of the log.
         if tail.last.is_none_or(|last| last.index <= last_purged.index) {
             tail.last = Some(last_purged);
             tail.durable = last_purged.index + 1;

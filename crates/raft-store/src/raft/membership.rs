@@ -1,5 +1,4 @@
-//! Changes to the group, one at a time, and the arithmetic that refuses those that would lose the
-//! quorum.
+//! Raft membership changes, applied one at a time and rejected if they would lose quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,10 +14,10 @@ use crate::error::StoreError;
 use crate::member::{Member, MemberState};
 use crate::quorum::Removal;
 
-/// How long a new member may take to catch up with the log; a snapshot may have to go to it first.
+/// Maximum time for a new member to catch up with the log, which may require a snapshot transfer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Refuses a removal after which no majority would answer.
+/// Rejects a removal that would leave no reachable majority.
 pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<(), StoreError> {
     let is_target = |m: &MemberState| m.member.raft_id == target.raft_id;
     if !members.iter().any(|m| m.voter && is_target(m)) {
@@ -27,7 +26,8 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
     let removal = Removal::new(members, is_target);
     let name = &target.node_id;
     if removal.remaining == 0 {
-        let message = format!("manager {name} is the last one: without it there is no cluster");
+        let message =
+            format!("cannot remove manager {name}: it is the last manager in the cluster");
         return Err(StoreError::Rejected(message));
     }
     if removal.keeps_quorum() {
@@ -39,15 +39,16 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
         .map(|m| m.member.node_id.as_str())
         .collect();
     Err(StoreError::Rejected(format!(
-        "removing manager {name} would lose the quorum ({removal}); bring back or remove first: {}",
+        "removing manager {name} would cause a loss of quorum ({removal}); restore or remove \
+         these managers first: {}",
         unreachable.join(", ")
     )))
 }
 
 impl Consensus {
-    /// Adds a member as a learner, waits until it has caught up, and lets it vote. A member known
-    /// under this Raft id gets its new address; one known under this node id but another Raft id
-    /// has lost its log and is removed first.
+    /// Adds a member as a learner, waits for it to catch up, and promotes it to voter. If the Raft ID already exists,
+    /// its address is updated. A member with the same node ID but a different Raft ID has lost its log and is removed
+    /// first.
     pub(crate) async fn add_member(&self, member: &Member) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.members();
@@ -64,7 +65,7 @@ impl Consensus {
         let stale = |m: &&MemberState| {
             m.member.node_id == member.node_id && m.member.raft_id != member.raft_id
         };
-        // Collected: a filter held while waiting would tie the future to one thread.
+        // Collect first, because holding the iterator across an await would make the future `!Send`.
         let stale: Vec<&MemberState> = members.iter().filter(stale).collect();
         for stale in stale {
             self.evict_member(stale).await?;
@@ -99,8 +100,8 @@ impl Consensus {
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
                 Err(_) => {
                     let message = format!(
-                        "manager {} at {} did not catch up within {} s: check that this manager \
-                         can reach that address",
+                        "manager {} at {} did not catch up within {} s: check that the address \
+                         is reachable from this manager",
                         member.node_id,
                         member.addr,
                         CATCH_UP_TIMEOUT.as_secs()
@@ -111,8 +112,8 @@ impl Consensus {
         }
     }
 
-    /// Removes the member on this node. A leader asked to remove itself hands over first and names
-    /// its successor.
+    /// Removes the member on the specified node. If that is the leader, it transfers leadership and returns `NotLeader`
+    /// with the successor.
     pub(crate) async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.members();
@@ -127,7 +128,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// A new leader has not heard of all yet: waits for the others before it calls them silent.
+    /// Waits until all members except `target` have responded, so that a new leader does not report them as unreachable
+    /// prematurely.
     async fn wait_for_heartbeats(&self, target: u64) {
         let mut metrics = self.raft.metrics();
         let all_responded = async {
@@ -143,7 +145,7 @@ impl Consensus {
                 }
             }
         };
-        // Later it is silence.
+        // Members that have not responded by then are unreachable.
         let _ = timeout(self.timer.lease(), all_responded).await;
     }
 
@@ -162,8 +164,7 @@ impl Consensus {
         }
     }
 
-    /// Hands leadership to the voter with the longest log of those that answer and are `fit`; who that
-    /// is.
+    /// Transfers leadership to the reachable, eligible voter with the longest log, and returns that member.
     pub(crate) async fn transfer_leadership(
         &self,
         is_eligible: impl Fn(&Member) -> bool + Send,
@@ -177,7 +178,7 @@ impl Consensus {
             .filter(|m| is_eligible(&m.member));
         let successor = successors.max_by_key(|m| matched.get(&m.member.raft_id).copied());
         let Some(successor) = successor else {
-            let message = "there is no other manager that answers and could lead";
+            let message = "no other reachable manager is eligible for leadership";
             return Err(StoreError::Rejected(message.to_owned()));
         };
         let id = successor.member.raft_id;
@@ -194,15 +195,18 @@ impl Consensus {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED.to_owned())),
                 Err(_) => {
-                    let message = format!("manager {} did not take over", successor.member.node_id);
+                    let message = format!(
+                        "timed out transferring leadership to manager {}",
+                        successor.member.node_id
+                    );
                     return Err(StoreError::Rejected(message));
                 }
             }
         }
     }
 
-    /// Brings a change of voters to its end that whoever asked for it has given up, or the leader
-    /// before: until then it needs a majority of the old voters and of the new ones.
+    /// Completes a joint consensus that was abandoned by its caller or by the previous leader. Until then, commits
+    /// require a majority of both the old and the new voters.
     pub(crate) async fn finish_joint_consensus(&self) -> Result<(), StoreError> {
         if self.is_joint_leader() {
             self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
@@ -211,7 +215,7 @@ impl Consensus {
         }
     }
 
-    /// Whether this replica leads a group whose voters are being changed.
+    /// Returns whether this replica is the leader of a group in joint consensus.
     pub(crate) fn is_joint_leader(&self) -> bool {
         let metrics = self.raft.metrics();
         let current = metrics.borrow_watched();
@@ -231,7 +235,7 @@ impl Consensus {
                 Err(self.forward_error(&forward))
             }
             Ok(Err(RaftError::APIError(error))) => {
-                Err(StoreError::Rejected(format!("the managers' group was not changed: {error}")))
+                Err(StoreError::Rejected(format!("failed to change raft membership: {error}")))
             }
             Err(_) => Err(StoreError::Timeout { waited }),
         }
@@ -266,8 +270,9 @@ mod tests {
         let error = check_removal(&one_down, &one_down[1].member).unwrap_err().to_string();
         assert_eq!(
             error,
-            "removing manager m1 would lose the quorum (3 managers, 2 reachable, quorum 2: after \
-             this 2 managers, quorum 2, reachable 1); bring back or remove first: m2"
+            "removing manager m1 would cause a loss of quorum (3 managers, 2 reachable, quorum \
+             2; after removal: 2 managers, quorum 2, reachable 1); restore or remove these \
+             managers first: m2"
         );
         let alone = group(&[true]);
         assert!(check_removal(&alone, &alone[0].member).is_err());

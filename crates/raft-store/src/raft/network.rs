@@ -1,4 +1,4 @@
-//! Calls to other replicas, over the [`Transport`] that the manager passes in.
+//! Raft RPC client on top of the [`Transport`] provided by the manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,10 @@ use crate::disk::platform::{Platform, Sink};
 use crate::member::Member;
 use crate::transport::{RaftRpc, Transport, TransportError};
 
-/// A call that carries entries waits for the target's disk, so it gets more time than a heartbeat.
+/// Minimum timeout for RPCs with entries, which wait for the target's disk and take longer than heartbeats.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes [`Peer`]s.
+/// Factory for [`Peer`] clients.
 pub(crate) struct PeerFactory {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) platform: Platform,
@@ -49,12 +49,12 @@ impl RaftNetworkFactory<Types> for PeerFactory {
     }
 }
 
-/// One other replica.
+/// RPC client for one remote replica.
 pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     platform: Platform,
     target: Member,
-    /// Only where nothing but heartbeats is sent.
+    /// Only set for the heartbeat client.
     timer: Option<ElectionTimer>,
 }
 
@@ -70,11 +70,11 @@ impl Peer {
         let call = self.transport.call(&self.target, rpc, body);
         let response = tokio::time::timeout(limit, call).await;
         let response = response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?;
-        wire::decode(&response, "answer").map_err(decode_error)
+        wire::decode(&response, "response").map_err(decode_error)
     }
 
     fn timeout_error(&self, limit: Duration) -> RPCError<Types> {
-        let text = format!("manager {} did not answer in {limit:?}", self.target.addr);
+        let text = format!("manager {} did not respond within {limit:?}", self.target.addr);
         RPCError::Network(NetworkError::from_string(text))
     }
 }
@@ -89,7 +89,7 @@ fn transport_error(error: TransportError) -> RPCError<Types> {
 }
 
 fn paused_error() -> RPCError<Types> {
-    let text = "this leader keeps silent, because no majority answers it";
+    let text = "heartbeats are paused because the leader has lost quorum";
     RPCError::Network(NetworkError::from_string(text))
 }
 
@@ -159,7 +159,7 @@ impl RaftNetworkV2<Types> for Peer {
                 self.transport.install_snapshot(&self.target, stream),
             ) => response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?,
         };
-        let response: SnapshotReply = wire::decode(&response, "answer").map_err(decode_error)?;
+        let response: SnapshotReply = wire::decode(&response, "response").map_err(decode_error)?;
         Ok(SnapshotResponse::new(wire::vote(response.vote).map_err(decode_error)?))
     }
 
@@ -175,7 +175,7 @@ impl RaftNetworkV2<Types> for Peer {
     }
 }
 
-/// Blocking: encoding a large store takes a while. Stops when the receiver is gone.
+/// Encodes a snapshot and sends its frames until the receiver closes. Blocking, because encoding a large store is slow.
 fn send_frames(
     frames: Sink<'_>,
     target: u64,

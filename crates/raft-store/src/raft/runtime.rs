@@ -1,5 +1,5 @@
-//! Threads that do nothing but Raft. A leader that decides for a second with all other threads still sends its heartbeats in
-//! time: nobody is elected in its place because it is busy.
+//! Dedicated runtime for Raft. Heartbeats are sent on time even if all other threads are busy, so load does not trigger
+//! elections.
 
 use std::io;
 
@@ -7,14 +7,14 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::disk::platform::Platform;
 
-/// One decides what is replicated while the other applies what was.
+/// Number of worker threads: one for replication and one for applying entries.
 const WORKER_THREADS: usize = 2;
 
-/// They end when dropped.
+/// Raft runtime, shut down on drop.
 pub(crate) struct RaftRuntime(Option<Runtime>);
 
 impl RaftRuntime {
-    /// None of their own where time is simulated: all that happens there happens in one thread.
+    /// Starts the runtime. Simulations are single-threaded and use the current runtime instead.
     pub(crate) fn start(platform: &Platform) -> io::Result<Self> {
         match platform {
             Platform::Host => {
@@ -28,7 +28,7 @@ impl RaftRuntime {
         }
     }
 
-    /// Where to spawn what belongs to Raft.
+    /// Returns the handle for spawning Raft tasks.
     pub(crate) fn handle(&self) -> Handle {
         self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
     }
@@ -36,7 +36,7 @@ impl RaftRuntime {
 
 impl Drop for RaftRuntime {
     fn drop(&mut self) {
-        // Waiting for them is not allowed where futures run.
+        // A blocking shutdown is not allowed in an async context.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

@@ -1,8 +1,8 @@
-//! Snapshots: the tables as a stream of chunks, and the one file that holds the newest.
+//! Snapshot encoding as a stream of chunks, and the file that stores the latest snapshot.
 //!
-//! File: magic (8) · random id (16) · frames of length (4), kind (1) and sealed record: what it
-//! covers (c), chunks of data (d), an end (e). It becomes visible whole, by a rename, or not at
-//! all.
+//! The file contains the magic (8 bytes), a random ID (16) and a sequence of frames, each with a length (4), a kind (1)
+//! and an encrypted record. The frames are the header (`c`), data chunks (`d`) and an end marker (`e`). The file is
+//! replaced atomically by a rename.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -25,17 +25,17 @@ use crate::tables::object;
 use crate::tables::state::State;
 use swarm_api::{Kind, Object};
 
-/// Largest chunk of a snapshot, bytes.
+/// Maximum size of a snapshot chunk in bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
 const MAGIC: &[u8; 8] = b"swsnap\x001";
 const FILE: &str = "snapshot";
-/// A frame holds a chunk or what the snapshot covers, and some bytes around it.
+/// Maximum frame size in bytes: a chunk or the header, plus overhead.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 
-/// Pause before a snapshot that found the disk full is tried again.
+/// Delay before retrying a snapshot write on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Where a snapshot fails for another reason, the pause grows with each try up to so many times its length.
+/// For other errors, the delay grows with each attempt up to this multiple of [`RETRY_DELAY`].
 const MAX_BACKOFF_FACTOR: u32 = 60;
 
 const KINDS: [Kind; 8] = [
@@ -49,16 +49,16 @@ const KINDS: [Kind; 8] = [
     Kind::AuditBatch,
 ];
 
-/// How many things the snapshot of a state holds.
+/// Returns the number of items in a snapshot of `state`.
 pub(crate) fn item_count(state: &State) -> u64 {
     let objects: usize = KINDS.iter().map(|kind| state.table(*kind).len()).sum();
     (objects + state.requests().count()) as u64
 }
 
-/// Key of an item's object, as in `wire`: number and wire type.
+/// Protobuf key (field number and wire type) of [`Item::object`].
 const ITEM_OBJECT: u8 = 1 << 3 | 2;
 
-/// An [`Item`], written without a copy of the object.
+/// Encodes an [`Item`] without cloning the object.
 fn encode_object(out: &mut Vec<u8>, object: &Object) {
     let length = object.encoded_len() as u64;
     encode_varint(1 + encoded_len_varint(length) as u64 + length, out);
@@ -72,7 +72,7 @@ fn encode_request(out: &mut Vec<u8>, (id, version): (&str, u64)) {
     out.extend_from_slice(&Item { object: None, request }.encode_length_delimited_to_vec());
 }
 
-/// The state cut into chunks of exactly [`CHUNK_BYTES`], but the last.
+/// Encodes the state in chunks of exactly [`CHUNK_BYTES`], except for the last chunk.
 pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
     let mut objects = KINDS.into_iter().flat_map(|kind| state.table(kind).iter());
     let mut requests = state.requests();
@@ -95,7 +95,7 @@ pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// Puts chunks together to a state again.
+/// Rebuilds a state from snapshot chunks.
 #[derive(Default)]
 pub(crate) struct SnapshotDecoder {
     state: State,
@@ -109,7 +109,7 @@ impl SnapshotDecoder {
         let mut rest = &self.pending[..];
         loop {
             let mut body = rest;
-            // A length that is cut off by the end of the chunk comes complete with the next one.
+            // A length prefix that spans two chunks is decoded once the next chunk arrives.
             let Ok(length) = prost::decode_length_delimiter(&mut body) else { break };
             let Some(encoded) = body.get(..length) else { break };
             let item = Item::decode(encoded).map_err(|_| WireError("snapshot"))?;
@@ -143,16 +143,15 @@ fn insert(state: &mut State, item: Item) -> Result<(), WireError> {
     Ok(())
 }
 
-/// The file of the newest snapshot.
+/// File that stores the latest snapshot.
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
     dir: PathBuf,
     sealer: Arc<Sealer>,
     platform: Platform,
-    // Held while it is replaced: two would write to the same partial file. The last entry that the newest
-    // one covers.
+    // Serializes replacements, which share one temporary file. Holds the last log ID of the latest snapshot.
     write_lock: Arc<Mutex<Option<LogId>>>,
-    // Ends the wait for room.
+    // Cancels retries on shutdown.
     closing: CancellationToken,
 }
 
@@ -167,19 +166,19 @@ impl SnapshotFile {
         }
     }
 
-    /// On this platform, in place of the host.
+    /// Uses `platform` instead of the host.
     pub(crate) fn with_platform(self, platform: Platform) -> Self {
         Self { platform, ..self }
     }
 
-    /// Its size in bytes; 0 if there is none, or it is simulated.
+    /// Returns the file size in bytes, or 0 if the file is missing or simulated.
     pub(crate) fn bytes(&self) -> u64 {
         std::fs::metadata(self.dir.join(FILE)).map_or(0, |file| file.len())
     }
 
-    /// Does `work`, which replaces the snapshot and blocks. What fails for want of room, descriptors or
-    /// memory is done again until it succeeds or the replica ends: to fail would end the replica, and the
-    /// old snapshot with the log behind it is as good. Only damage is an error.
+    /// Runs the blocking `work`, which replaces the snapshot. Transient failures, such as exhausted disk space,
+    /// descriptors or memory, are retried until shutdown: an error would stop the replica, while the old snapshot and
+    /// the log remain valid. Corruption is returned as an error.
     pub(crate) async fn write_with_retry(
         &self,
         work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static,
@@ -190,9 +189,9 @@ impl SnapshotFile {
             match self.platform.blocking(move || work(&file)).await? {
                 Err(error) if is_transient(&error) && !self.closing.is_cancelled() => {
                     attempts += 1;
-                    // RpcSummary again as long as it lasts, less and less often.
+                    // Repeat the warning at exponentially increasing intervals.
                     if u32::is_power_of_two(attempts) {
-                        tracing::warn!(%error, attempts, "could not write the snapshot; trying again");
+                        tracing::warn!(%error, attempts, "failed to write snapshot; retrying");
                     }
                     let factor = if is_full(&error) { 1 } else { attempts.min(MAX_BACKOFF_FACTOR) };
                     let _ = timeout(RETRY_DELAY * factor, self.closing.cancelled()).await;
@@ -202,16 +201,16 @@ impl SnapshotFile {
         }
     }
 
-    /// Waits for nothing any more: the replica ends.
+    /// Cancels retries because the replica is shutting down.
     pub(crate) fn stop_waiting(&self) {
         self.closing.cancel();
     }
 
-    /// Replaces the snapshot, unless a newer one was written meanwhile. Blocking; on disk when it returns.
+    /// Durably replaces the snapshot, unless a newer one has already been written. Blocking.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
         let mut last_written = self.write_lock.lock();
-        // One that waited for room may be older than what the leader has sent since, and the log that would
-        // be needed behind it is gone.
+        // A write that waited for disk space may be older than a snapshot since received from the leader, and the log
+        // entries after it have been purged.
         if meta.last_log_id < *last_written {
             return Ok(());
         }
@@ -221,7 +220,7 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// Seals it anew if any of it lies under an earlier data key. Blocking.
+    /// Re-encrypts the snapshot if any frame uses a previous data key. Blocking.
     pub(crate) fn reseal(&self) -> io::Result<()> {
         let _guard = self.write_lock.lock();
         let path = self.dir.join(FILE);
@@ -253,7 +252,7 @@ impl SnapshotFile {
 
     fn write_to(&self, file: &mut dyn Write, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
         let mut id = [0; 16];
-        rand::fill(&mut id).map_err(|_| io::Error::other("no randomness from the system"))?;
+        rand::fill(&mut id).map_err(|_| io::Error::other("failed to generate random bytes"))?;
         file.write_all(MAGIC)?;
         file.write_all(&id)?;
         let mut number = 0;
@@ -269,7 +268,7 @@ impl SnapshotFile {
         frame(b'e', &SnapshotEnd { items: item_count(state) }.encode_to_vec())
     }
 
-    /// The snapshot, checked; `None` if there is none yet. Blocking.
+    /// Reads and verifies the snapshot, or returns `None` if it does not exist. Blocking.
     pub(crate) fn read(&self) -> io::Result<Option<(SnapshotMeta, State)>> {
         let path = self.dir.join(FILE);
         match self.platform.read(&path)? {
@@ -318,7 +317,7 @@ impl SnapshotFile {
     }
 }
 
-/// The frames of a file, still sealed.
+/// Reader for the encrypted frames of a snapshot file.
 struct FrameReader<'a, R> {
     file: &'a mut R,
     id: [u8; 16],
@@ -342,7 +341,7 @@ impl<'a, R: Read> FrameReader<'a, R> {
         read_frame(self.file)
     }
 
-    /// Whether it is so of any record up to the end.
+    /// Returns whether any remaining record matches `predicate`.
     fn any(mut self, predicate: impl Fn(&[u8]) -> bool) -> io::Result<bool> {
         loop {
             match self.next()? {
@@ -387,7 +386,7 @@ fn is_transient(error: &io::Error) -> bool {
 }
 
 fn corruption_error(error: RecordError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot is damaged: {error}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("snapshot is corrupted: {error}"))
 }
 
 fn map_eof(error: io::Error) -> io::Error {

@@ -1,6 +1,6 @@
-//! The replicated state machine: the tables, brought forward one committed entry at a time.
+//! Replicated state machine that applies committed entries to the tables.
 //!
-//! It lives in memory; a snapshot on disk and the log behind it restore it.
+//! The state is held in memory and restored from the snapshot and the subsequent log entries.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::tables::change::Commit;
 use crate::tables::state::State;
 use crate::tables::subscription::Publisher;
 
-/// The tables at a snapshot's version: shares memory with the newest ones.
+/// Tables at a snapshot version. Shares memory with the current tables.
 #[derive(Clone)]
 pub(crate) struct StateSnapshot(pub(crate) Arc<State>);
 
@@ -31,7 +31,7 @@ impl std::fmt::Debug for StateSnapshot {
 
 type LatestSnapshot = Arc<Mutex<Option<(SnapshotMeta, StateSnapshot)>>>;
 
-/// The state machine.
+/// In-memory Raft state machine.
 pub(crate) struct StateMachine {
     state: Arc<State>,
     applied: Option<LogId>,
@@ -43,7 +43,7 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Restores what the newest snapshot holds. Blocking.
+    /// Restores the state from the latest snapshot. Blocking.
     pub(crate) fn open(
         file: SnapshotFile,
         publisher: Arc<Publisher>,
@@ -64,7 +64,7 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Index of the last entry that is in the tables.
+    /// Returns the index of the last applied entry.
     pub(crate) fn applied(&self) -> Option<u64> {
         self.applied.map(|log_id| log_id.index)
     }
@@ -82,8 +82,8 @@ impl StateMachine {
         let applied = match self.precomputed.take(position, &command.0, &self.state) {
             Some(applied) => Ok(applied),
             None => {
-                // It decoded when it was proposed: if not here, this replica is older than the
-                // leader, and must not guess.
+                // The command was valid on the leader, so a decode error means that this replica runs an older version
+                // and must not continue.
                 let command = RaftCommand::decode(command.0.clone()).map_err(|error| {
                     let message = format!("log entry {index}: {error}");
                     io::Error::new(io::ErrorKind::InvalidData, message)
@@ -105,7 +105,7 @@ impl StateMachine {
         }
     }
 
-    /// An entry that changes nothing still moves the version.
+    /// Advances the version for an entry that does not modify the tables.
     fn advance_version(&mut self, index: u64) {
         Arc::make_mut(&mut self.state).version = index;
         self.publisher.advance(Arc::clone(&self.state));
@@ -162,7 +162,7 @@ impl RaftStateMachine<Types> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: StateSnapshot,
     ) -> io::Result<()> {
-        // At start the newest one on disk is "installed" again.
+        // At startup, openraft reinstalls the snapshot that is already on disk.
         if self.latest.lock().as_ref().map(|(m, _)| m) != Some(meta) {
             write_snapshot(&self.file, meta, &snapshot).await?;
         }
@@ -176,7 +176,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Writes a snapshot of the tables as they were when it was made.
+/// Writes a snapshot of the tables as of the builder's creation.
 pub(crate) struct Builder {
     meta: SnapshotMeta,
     snapshot: StateSnapshot,
@@ -192,7 +192,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let (meta, snapshot) = (self.meta.clone(), self.snapshot.clone());
         {
             let mut latest = self.latest.lock();
-            // The leader may have sent a newer one while this one was written.
+            // A newer snapshot may have arrived from the leader during the write.
             if latest.as_ref().is_none_or(|(latest, _)| latest.last_log_id <= meta.last_log_id) {
                 *latest = Some((meta.clone(), snapshot.clone()));
             }

@@ -1,7 +1,6 @@
-//! The form of log records, calls between replicas and snapshots: protobuf messages, private to
-//! this crate.
+//! Private protobuf messages for log records, Raft RPCs and snapshots.
 //!
-//! Fields are only ever added: an older replica skips what it does not know.
+//! Fields may only be added. Older replicas ignore unknown fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +19,9 @@ use super::{
     Command, Entry, LogId, Membership, NodeAddress, SnapshotMeta, StoredMembership, Types, Vote,
 };
 
-/// A body that does not decode: its sender speaks another version, or it is damaged.
+/// Error for a message that is corrupted or was sent by an incompatible version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("undecodable {0}")]
+#[error("failed to decode {0}")]
 pub(crate) struct WireError(pub(crate) &'static str);
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -57,7 +56,7 @@ pub(crate) struct Group {
     pub(crate) members: Vec<RaftMember>,
 }
 
-/// A log entry; neither command nor group: a leader's blank.
+/// Log entry. An entry without a command or group is a leader's blank entry.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EntryRecord {
     #[prost(message, optional, tag = "1")]
@@ -80,21 +79,21 @@ pub(crate) struct AppendCall {
     pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "5")]
     pub(crate) committed: Option<Position>,
-    /// Only asks to be followed: the answer says nothing of the log.
+    /// Set for heartbeats. The response only acknowledges leadership and carries no log information.
     #[prost(message, optional, tag = "6")]
     pub(crate) heartbeat: Option<Heartbeat>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Heartbeat {
-    /// How long its sender wants to be missed before anybody calls an election.
+    /// Election timeout requested by the leader, in milliseconds.
     #[prost(uint32, tag = "1")]
     pub(crate) election_timeout_ms: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct AppendReply {
-    /// 0 success, 1 partial success, 2 conflict, 3 higher vote.
+    /// Result code: 0 for success, 1 for partial success, 2 for conflict, 3 for a higher vote.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
     #[prost(message, optional, tag = "2")]
@@ -113,7 +112,7 @@ pub(crate) struct VoteCall {
     pub(crate) last: Option<Position>,
     #[prost(bool, tag = "4")]
     pub(crate) transfer: bool,
-    /// Asks whether a vote would be given, without giving it.
+    /// Whether this is a pre-vote, which does not change the recipient's vote.
     #[prost(bool, tag = "5")]
     pub(crate) pre: bool,
 }
@@ -142,7 +141,7 @@ pub(crate) struct TransferCall {
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct TransferReply {
-    /// 0 accepted, 1 vote changed, 2 log not flushed.
+    /// Result code: 0 if accepted, 1 if the vote changed, 2 if the log is not flushed.
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
     #[prost(message, optional, tag = "2")]
@@ -155,7 +154,7 @@ pub(crate) struct TransferReply {
     pub(crate) actual_last: Option<Position>,
 }
 
-/// The log position and the membership that a snapshot covers.
+/// Log position and membership of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotHeader {
     #[prost(message, optional, tag = "1")]
@@ -169,7 +168,7 @@ pub(crate) struct SnapshotHeader {
     pub(crate) version: u64,
 }
 
-/// One frame of a snapshot on its way: first a beginning, then data, last an end.
+/// Frame of a snapshot stream: one begin frame, followed by data frames and one end frame.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotFrame {
     #[prost(message, optional, tag = "1")]
@@ -204,7 +203,7 @@ pub(crate) struct SnapshotReply {
     pub(crate) vote: Option<VoteRecord>,
 }
 
-/// One thing in a snapshot.
+/// Snapshot item: an object or an applied request.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Item {
     #[prost(message, optional, tag = "1")]
@@ -213,7 +212,7 @@ pub(crate) struct Item {
     pub(crate) request: Option<Request>,
 }
 
-/// A request that was applied.
+/// ID and version of an applied request.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
     #[prost(string, tag = "1")]
@@ -222,7 +221,7 @@ pub(crate) struct Request {
     pub(crate) version: u64,
 }
 
-/// The replica that the log belongs to.
+/// Identity of the replica that owns a log.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Identity {
     #[prost(uint64, tag = "1")]
@@ -326,7 +325,7 @@ impl SnapshotHeader {
 
     pub(crate) fn meta(self) -> Result<SnapshotMeta, WireError> {
         let group = self.group.ok_or(WireError("snapshot"))?;
-        // A store that has no membership yet has none to check.
+        // An empty membership is valid before the store is initialized.
         let membership =
             if group.configs.is_empty() { Membership::default() } else { group.membership()? };
         let last_membership = StoredMembership::new(self.group_at.map(Into::into), membership);
@@ -334,7 +333,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Decodes a body; `what` names it in the error.
+/// Decodes a message. `name` identifies it in the error.
 pub(crate) fn decode<M: Message + Default>(
     body: &[u8],
     name: &'static str,
@@ -342,7 +341,7 @@ pub(crate) fn decode<M: Message + Default>(
     M::decode(body).map_err(|_| WireError(name))
 }
 
-/// The vote that every call carries.
+/// Converts the vote field, which is required in every RPC.
 pub(crate) fn vote(record: Option<VoteRecord>) -> Result<Vote, WireError> {
     record.map(Vote::from).ok_or(WireError("vote"))
 }
@@ -391,7 +390,7 @@ impl AppendReply {
             1 => AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into)),
             2 => AppendEntriesResponse::Conflict,
             3 => AppendEntriesResponse::HigherVote(vote(self.vote)?),
-            _ => return Err(WireError("answer to append")),
+            _ => return Err(WireError("append response")),
         })
     }
 }
@@ -477,7 +476,7 @@ impl TransferReply {
                 expected: self.expected_last.map(Into::into),
                 actual: self.actual_last.map(Into::into),
             }),
-            _ => return Err(WireError("answer to transfer")),
+            _ => return Err(WireError("transfer response")),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! A look into a replica, for simulations: what its log, its core and its tables say.
+//! Inspection of a replica's log, Raft core and tables, for simulations.
 
 use super::Replica;
 use crate::raft::LogId;
@@ -7,41 +7,41 @@ use crate::raft::consensus::is_elected;
 /// Term and index of an entry.
 type LogPosition = (u64, u64);
 
-/// An entry of a log.
+/// Summary of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// Term in which it was proposed.
+    /// Term in which the entry was proposed.
     pub term: u64,
-    /// Its place in the log.
+    /// Log index.
     pub index: u64,
-    /// Differs if the content does.
+    /// Hash of the entry content.
     pub digest: u64,
 }
 
-/// What a replica says of itself. Places are term and index.
+/// Internal state of a replica. Positions are `(term, index)` pairs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Its Raft id.
+    /// Raft ID of the replica.
     pub raft_id: u64,
-    /// Term of the vote on disk.
+    /// Term of the persisted vote.
     pub term: u64,
-    /// The member that it voted for in that term.
+    /// Member that received the vote in that term.
     pub voted_for: u64,
-    /// Whether that one is known to have been elected.
+    /// Whether that member is known to have won the election.
     pub vote_committed: bool,
-    /// Whether it was elected and knows of no later election.
+    /// Whether this replica was elected and has not observed a later election.
     pub is_leader: bool,
-    /// Term that its core is in.
+    /// Current term of the Raft core.
     pub core_term: u64,
-    /// Last entry of its log.
+    /// Last log entry.
     pub last: Option<LogPosition>,
-    /// Last entry that was purged from it.
+    /// Last purged entry.
     pub purged: Option<LogPosition>,
-    /// Last entry that it knows to be committed.
+    /// Last entry known to be committed.
     pub committed: Option<LogPosition>,
-    /// Last entry that its tables hold.
+    /// Last applied entry.
     pub applied: Option<LogPosition>,
-    /// The voters; two sets while they change.
+    /// Voter sets. Contains two sets during joint consensus.
     pub voters: Vec<Vec<u64>>,
 }
 
@@ -50,7 +50,7 @@ fn log_position(log_id: LogId) -> LogPosition {
 }
 
 impl Replica {
-    /// What it says of itself now; nothing before it has a Raft id.
+    /// Returns the current status, or `None` if the replica has no Raft ID yet.
     pub fn status(&self) -> Option<ReplicaStatus> {
         let consensus = self.0.consensus.get()?;
         let metrics = consensus.metrics();
@@ -71,7 +71,7 @@ impl Replica {
         })
     }
 
-    /// Entries of its log from this index on, so far as they are in memory.
+    /// Returns the cached log entries starting at `index`.
     pub fn entries_from(&self, index: u64) -> Vec<Entry> {
         let entry = |(log_id, digest): (LogId, u64)| Entry {
             term: log_id.leader_id.term,

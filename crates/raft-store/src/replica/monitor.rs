@@ -1,5 +1,5 @@
-//! Follows the core's metrics: who leads, who is in the group, and whether the core still lives; and
-//! has the log kept within its limits. Logs which managers do not answer.
+//! Monitors the Raft core's metrics for leadership changes, membership changes and fatal errors. Also drives log
+//! compaction and logs unreachable managers.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::member::MemberState;
 use crate::raft::consensus::{Consensus, STOPPED};
 
 impl Replica {
-    /// Starts following `consensus`, until shutdown.
+    /// Spawns a task that monitors `consensus` until shutdown.
     pub(super) fn spawn_monitor(&self, consensus: ErasedArc<Consensus>) {
         let (leadership, fatal) = (self.0.leadership.clone(), self.0.fatal.clone());
         let replica = self.clone();
@@ -25,7 +25,7 @@ impl Replica {
             bytes: self.0.config.snapshot_bytes,
             limits: self.0.limits.subscribe(),
         };
-        // Time alone ends a leadership that no majority confirms.
+        // Poll periodically, because the leader lease can expire without a metrics update.
         let mut ticker = tokio::time::interval(self.0.config.heartbeat);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.0.tasks.spawn(async move {
@@ -55,7 +55,7 @@ impl Replica {
                     Ok(()) | Err(Fatal::Stopped) => STOPPED.to_owned(),
                     Err(error) => error.to_string(),
                 };
-                // Its end is what shutdown asked for.
+                // The core is expected to stop during shutdown.
                 if !cancel.is_cancelled() {
                     fatal.send_if_modified(|previous| {
                         previous.is_none() && previous.replace(message).is_none()
@@ -66,7 +66,7 @@ impl Replica {
         });
     }
 
-    /// Takes up a change of the voters that nobody sees to any more.
+    /// Completes an abandoned joint consensus in the background.
     fn resume_joint_consensus(&self, consensus: &ErasedArc<Consensus>) {
         if !consensus.is_joint_leader() {
             return;
@@ -74,15 +74,15 @@ impl Replica {
         let (replica, consensus) = (self.clone(), consensus.clone());
         let cancel = self.0.cancel.clone();
         self.0.tasks.spawn(cancel.run_until_cancelled_owned(async move {
-            // Another task is finishing the change already.
+            // Another task is already completing the change.
             let Ok(_guard) = replica.0.membership_lock.try_lock() else { return };
             if let Err(error) = consensus.finish_joint_consensus().await {
-                tracing::debug!(%error, "a change of the managers is not finished yet");
+                tracing::debug!(%error, "failed to complete membership change");
             }
         }));
     }
 
-    /// Tells who is in the group now, if that has changed.
+    /// Publishes the member list if it has changed.
     fn publish_group(&self, consensus: &Consensus) {
         let current = consensus.group();
         self.0.group.send_if_modified(|previous| {
@@ -96,11 +96,11 @@ impl Replica {
     }
 }
 
-/// Members that do not answer: since when, and whether that was said.
+/// Unreachable members by node ID, with the start of the outage and whether it was logged.
 type UnreachableMembers = BTreeMap<String, (Instant, bool)>;
 
-/// Says once, on the leader, that a member answers no more, and that it does again. One that the
-/// leader has only not heard of yet is given the time of a lease.
+/// Logs once on the leader when a member becomes unreachable and when it recovers. The warning is delayed by one lease,
+/// because a new leader may not have contacted the member yet.
 fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus) {
     if !consensus.leadership().is_leader {
         return unreachable.clear();
@@ -113,7 +113,7 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
                 tracing::info!(
                     manager = member.node_id,
                     addr = member.addr,
-                    "a manager answers again"
+                    "manager is reachable again"
                 );
             }
             continue;
@@ -122,11 +122,7 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
             unreachable.entry(member.node_id.clone()).or_insert_with(|| (Instant::now(), false));
         if !*logged && since.elapsed() >= consensus.timer.lease() {
             *logged = true;
-            tracing::warn!(
-                manager = member.node_id,
-                addr = member.addr,
-                "a manager does not answer"
-            );
+            tracing::warn!(manager = member.node_id, addr = member.addr, "manager is unreachable");
         }
     }
 }

@@ -1,7 +1,6 @@
-//! Members that were taken out of the group lately. What they still send is refused at once, though
-//! this replica may not have applied yet that their node was demoted.
+//! Recently removed members. Their RPCs are rejected immediately, even if this replica has not applied the node's demotion yet.
 //!
-//! It forgets: in the end the tables tell who is a manager, and a member may come back under its id.
+//! Entries expire, because the tables eventually reflect the demotion and a member may rejoin with the same ID.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,15 +10,15 @@ use tokio::time::Instant;
 
 use crate::member::Member;
 
-/// Far longer than a follower takes to apply what it has in its log.
+/// Retention period, much longer than a follower needs to apply its log.
 const RETENTION: Duration = Duration::from_secs(60);
 
-/// When which member went, by Raft id.
+/// Removal time of each member, by Raft ID.
 #[derive(Default)]
 pub(super) struct RemovedMembers(Mutex<HashMap<u64, Instant>>);
 
 impl RemovedMembers {
-    /// Notes who is no longer there.
+    /// Records the members that are in `before` but not in `after`.
     pub(super) fn record(&self, before: &[Member], after: &[Member]) {
         let contains = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
         let mut removed = self.0.lock();
@@ -28,7 +27,7 @@ impl RemovedMembers {
         removed.extend(departed.map(|m| (m.raft_id, Instant::now())));
     }
 
-    /// Whether this member went lately.
+    /// Returns whether the member was removed recently.
     pub(super) fn contains(&self, raft_id: u64) -> bool {
         let removed = self.0.lock();
         removed.get(&raft_id).is_some_and(|removed_at| removed_at.elapsed() < RETENTION)

@@ -1,10 +1,9 @@
-//! Rotation of the data key: from one moment on all is sealed under the new one, then what lies
-//! under earlier ones is sealed anew, until nothing needs them.
+//! Data key rotation. New writes switch to the new key, and existing data is then re-encrypted until previous keys are
+//! no longer needed.
 //!
-//! The caller keeps the keys and goes through a crash at any step: it writes the new key before the
-//! old one to its file, calls [`Replica::rotate_data_key`], and drops the old one from its file when
-//! that returns. If it finds more than one key in its file at start, it opens with all of them and
-//! calls [`Replica::reseal`] before it drops the earlier ones.
+//! The caller stores the keys and must tolerate a crash at any step. It prepends the new key to its key file, calls
+//! [`Replica::rotate_data_key`], and then removes the old key from the file. If the file contains multiple keys at
+//! startup, it opens the replica with all of them and calls [`Replica::reseal`] before removing the previous keys.
 
 use super::{Replica, fatal_error};
 use crate::disk::keys::DATA_KEY_BYTES;
@@ -12,17 +11,15 @@ use crate::error::StoreError;
 use crate::raft::snapshot::SnapshotFile;
 
 impl Replica {
-    /// Seals all under this data key, now and from now on. When it returns, nothing on disk needs
-    /// an earlier one.
+    /// Switches to a new data key and re-encrypts existing data. On return, previous keys are no longer needed.
     pub async fn rotate_data_key(&self, new: &[u8; DATA_KEY_BYTES]) -> Result<(), StoreError> {
-        // One at a time: what one has begun to seal must not be forgotten by another.
+        // Serialize rotations, so that one does not remove a key that another still uses.
         let _guard = self.0.rotation_lock.lock().await;
         self.0.sealer.rotate(new).map_err(fatal_error)?;
         self.reseal_locked().await
     }
 
-    /// Seals anew what still lies under earlier data keys than the newest, and forgets them. When it
-    /// returns, nothing on disk needs them.
+    /// Re-encrypts data that uses previous keys and removes these keys from memory. On return, they are no longer needed.
     pub async fn reseal(&self) -> Result<(), StoreError> {
         let _guard = self.0.rotation_lock.lock().await;
         self.reseal_locked().await
@@ -34,7 +31,7 @@ impl Replica {
             self.0.snapshot.write_with_retry(SnapshotFile::reseal).await
         };
         resealed.await.map_err(fatal_error).inspect_err(|error| {
-            // Damage ends the node wherever it is met; a closed log is met while shutting down.
+            // Corruption is always fatal, but a closed log is expected during shutdown.
             if !self.0.cancel.is_cancelled() {
                 self.0.fatal.send_if_modified(|fatal| {
                     fatal.is_none() && fatal.replace(error.to_string()).is_none()

@@ -1,5 +1,4 @@
-//! Answers the other members' calls. What they carry was authenticated by the transport; that they
-//! are meant for this replica is checked here.
+//! Raft RPC handlers. The transport authenticates the sender, and this module verifies that each RPC targets this replica.
 
 use std::time::Duration;
 
@@ -20,23 +19,25 @@ use crate::raft::wire::{
 };
 use crate::transport::{ChunkStream, RaftRpc};
 
-/// Bytes that a snapshot is thought to have at least.
+/// Lower bound in bytes for the estimated size of an incoming snapshot.
 const MIN_SNAPSHOT_SIZE: u64 = 64 << 10;
 
 impl From<WireError> for StoreError {
     fn from(error: WireError) -> Self {
-        StoreError::Rejected(format!("{error} from another manager: is it of another version?"))
+        StoreError::Rejected(format!(
+            "{error} from another manager: it may be running an incompatible version"
+        ))
     }
 }
 
 impl Replica {
-    /// Answers a call of another member, whoever that is: for transports that know no senders.
+    /// Handles an RPC without verifying the sender. Intended for transports that do not identify peers.
     pub async fn handle(&self, rpc: RaftRpc, body: &[u8]) -> Result<Vec<u8>, StoreError> {
         self.dispatch(None, rpc, body).boxed().await
     }
 
-    /// Answers a call that the transport knows to come from the node `from`: it speaks for its own
-    /// replica only, and not after that was taken out of the group.
+    /// Handles an RPC from the authenticated node `from`. The node may only send RPCs for its own replica, and is
+    /// rejected after that replica is removed from the group.
     pub async fn handle_from(
         &self,
         from: &str,
@@ -63,7 +64,7 @@ impl Replica {
                     heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
                 consensus.record_contact(&request.vote, timeout);
                 if !request.entries.is_empty() {
-                    // Whoever sent them sends them again. A heartbeat is answered all the while.
+                    // The leader resends rejected entries. Heartbeats are still handled.
                     consensus.admission.check()?;
                 }
                 let response = match heartbeat {
@@ -100,12 +101,12 @@ impl Replica {
         }
     }
 
-    /// Takes in a snapshot from the leader. It is installed only if all of it arrived whole.
+    /// Receives a snapshot from the leader and installs it if it is complete and valid.
     pub async fn handle_snapshot(&self, chunks: ChunkStream) -> Result<Vec<u8>, StoreError> {
         self.receive_snapshot(None, chunks).boxed().await
     }
 
-    /// As [`Self::handle_snapshot`], from a known sender: see [`Self::handle_from`].
+    /// Like [`Self::handle_snapshot`], but verifies the sender as in [`Self::handle_from`].
     pub async fn handle_snapshot_from(
         &self,
         from: &str,
@@ -119,7 +120,7 @@ impl Replica {
         from: Option<&str>,
         mut chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
-        let truncated = || StoreError::Rejected("the snapshot ended before its end".to_owned());
+        let truncated = || StoreError::Rejected("snapshot stream is truncated".to_owned());
         let first =
             next_frame(&mut chunks).await?.and_then(|frame| frame.begin).ok_or_else(truncated)?;
         let consensus = self.check_target(first.target)?;
@@ -128,7 +129,7 @@ impl Replica {
         let header = first.header.ok_or(WireError("snapshot"))?;
         let version = header.version;
         let meta = header.meta()?;
-        // Refused before all of it has come: it is about as large as the one before it.
+        // Reject early, using the size of the previous snapshot as an estimate.
         consensus.admission.check_snapshot(self.0.snapshot.bytes().max(MIN_SNAPSHOT_SIZE))?;
         let mut decoder = SnapshotDecoder::default();
         let mut bytes = 0;
@@ -139,7 +140,7 @@ impl Replica {
                 break end;
             }
             if crc32fast::hash(&frame.data) != frame.checksum {
-                return Err(StoreError::Rejected("the snapshot was damaged on its way".to_owned()));
+                return Err(StoreError::Rejected("snapshot chunk checksum mismatch".to_owned()));
             }
             bytes += frame.data.len() as u64;
             decoder.add(&frame.data)?;
@@ -151,19 +152,19 @@ impl Replica {
         Ok(SnapshotReply { vote }.encode_to_vec())
     }
 
-    /// A replica that is not known here may be a new one: this replica may lag. One that is known
-    /// must be on the node that calls, and one that was taken out has nothing to say.
+    /// Verifies that a known replica runs on the calling node, and rejects removed replicas. Unknown replicas are
+    /// allowed, because the local membership may be stale.
     fn check_sender(&self, from: Option<&str>, vote: Option<VoteRecord>) -> Result<(), StoreError> {
         let (Some(from), Some(vote)) = (from, vote) else { return Ok(()) };
         let group = self.0.group.borrow();
         match group.iter().find(|m| m.raft_id == vote.node) {
             Some(member) if member.node_id == from => Ok(()),
             Some(member) => Err(StoreError::Rejected(format!(
-                "node {from} spoke in the name of manager {}",
+                "node {from} attempted to impersonate manager {}",
                 member.node_id
             ))),
             None if self.0.removed.contains(vote.node) => {
-                Err(StoreError::Rejected(format!("node {from} was taken out of the managers")))
+                Err(StoreError::Rejected(format!("node {from} was removed from the raft group")))
             }
             None => Ok(()),
         }
@@ -172,10 +173,10 @@ impl Replica {
     fn check_target(&self, target: u64) -> Result<&Consensus, StoreError> {
         match self.0.consensus.get() {
             Some(consensus) if consensus.raft_id == target => Ok(consensus),
-            // A manager that lost its log has a new id: what was promised under the old one must
-            // not be answered.
+            // A manager that lost its log has a new ID and must not respond under the old one, because its earlier votes
+            // and acknowledgments are lost.
             Some(consensus) => Err(StoreError::Rejected(format!(
-                "a call for raft id {target:016x} reached manager {} with raft id {:016x}",
+                "request for raft ID {target:016x} was sent to manager {} with raft ID {:016x}",
                 self.0.config.node_id, consensus.raft_id
             ))),
             None => Err(StoreError::Rejected(format!(
@@ -188,6 +189,7 @@ impl Replica {
 
 async fn next_frame(chunks: &mut ChunkStream) -> Result<Option<SnapshotFrame>, StoreError> {
     let Some(chunk) = chunks.next().await else { return Ok(None) };
-    let chunk = chunk.map_err(|e| StoreError::Rejected(format!("the snapshot broke off: {e}")))?;
+    let chunk =
+        chunk.map_err(|e| StoreError::Rejected(format!("failed to receive snapshot: {e}")))?;
     Ok(Some(wire::decode(&chunk, "snapshot")?))
 }

@@ -23,7 +23,7 @@ mod rotation;
 
 const KEY: [u8; 32] = [9; 32];
 
-/// Replicas that reach each other in memory, unless they are cut off.
+/// In-memory network of replicas, which can be partitioned.
 #[derive(Default)]
 struct TestNetwork {
     replicas: Mutex<HashMap<u64, Replica>>,
@@ -43,7 +43,7 @@ impl TestTransport {
             !partitioned.contains(&self.from) && !partitioned.contains(&target.raft_id);
         replica.filter(|_| is_connected).ok_or_else(|| TransportError::Unreachable {
             addr: target.addr.clone(),
-            reason: "cut off".into(),
+            reason: "network partition".into(),
         })
     }
 }
@@ -75,12 +75,12 @@ impl Transport for TestTransport {
     }
 }
 
-/// A group under test; its folders go with it.
+/// Raft group under test. Its directories are removed on drop.
 struct TestCluster {
     network: Arc<TestNetwork>,
     dir: TempDir,
     snapshot_every: u64,
-    /// Whether elections take as long as in a real cluster.
+    /// Whether to use the production heartbeat and election timeouts.
     default_timeouts: bool,
 }
 
@@ -127,7 +127,7 @@ impl TestCluster {
         replica
     }
 
-    /// A group of `n` voters; the first leads.
+    /// Starts a group of `n` voters with the first replica as the leader.
     async fn group(&self, n: u64) -> Vec<Replica> {
         let first = self.open(1).await;
         first.bootstrap(1).await.unwrap();
@@ -158,28 +158,28 @@ impl TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        // Replicas hold the hub through their links: let go of them.
+        // Break the reference cycle between the replicas and the network.
         self.network.replicas.lock().clear();
     }
 }
 
-/// Waits for a condition, for 10 s at most.
+/// Waits up to 10 s for a condition.
 async fn wait_until(description: &str, condition: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !condition().await {
-        assert!(Instant::now() < deadline, "not in time: {description}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// The one that leads, once there is one.
+/// Waits for a leader to be elected and returns it.
 async fn wait_for_leader(group: &[Replica]) -> Replica {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         if let Some(replica) = group.iter().find(|r| r.leadership().borrow().is_leader) {
             return replica.clone();
         }
-        assert!(Instant::now() < deadline, "no leader in time");
+        assert!(Instant::now() < deadline, "timed out waiting for a leader");
         sleep(Duration::from_millis(10)).await;
     }
 }

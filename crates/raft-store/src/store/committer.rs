@@ -1,9 +1,9 @@
-//! The replicated half of the store: transactions queue up while a command is on its way to the
-//! disks, and become the next command when it has arrived.
+//! Group commit for the replicated store. Transactions are batched while a command is in flight, and the batch becomes
+//! the next command.
 //!
-//! One command is on its way at a time. The next batch is decided on what that command will leave
-//! behind, and sent only if it did: a batch whose base came to nothing is decided again by its
-//! callers. So however many transactions share a sync, each sees all before it.
+//! Only one command is in flight at a time. The next batch is built on the expected result of that command and is only
+//! proposed if the command succeeds; otherwise its transactions are retried. Each transaction therefore observes all
+//! previous ones, even if they share a sync.
 
 use std::sync::{Arc, OnceLock};
 
@@ -25,30 +25,29 @@ use crate::tables::subscription::Publisher;
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// How often a transaction is decided anew because what it was based on came to nothing: only
-/// changes of the group or of its leader do that, so once is rare.
+/// Maximum attempts for a transaction that is invalidated by a failed base. Only membership and leader changes cause
+/// this, so retries are rare.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Bytes of one command. Two transactions of the largest size fit: whoever finds no room decides again, and the passes of a
-/// leader, which decide for long, would do so whenever thousands of agents report.
+/// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction that does not fit is
+/// run again, which would otherwise repeat slow reconciler transactions whenever thousands of agents report.
 const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 
-/// Turns of the runtime without a newcomer after which a batch is sent off: whoever was answered may
-/// be on another thread.
+/// Number of runtime yields without a new transaction before a batch is proposed. Callers that just received a response
+/// may be running on another thread.
 const IDLE_YIELDS: usize = 3;
 
-/// Collects transactions and has them replicated.
+/// Batches transactions and proposes them to Raft.
 pub(crate) struct Committer {
     publisher: Arc<Publisher>,
-    // Empty until the replica is in a group.
+    // Unset until the replica joins a group.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     precomputed: PrecomputedCell,
-    // Held for one decision at a time, which takes microseconds: whoever slept for it instead would be
-    // woken in turn, and waking takes longer.
+    // Held while one transaction runs, which takes microseconds. An async lock would be slower because of the wakeup latency.
     queue: Mutex<Queue>,
-    // Held while a command is on its way.
+    // Held while a command is in flight.
     propose_lock: tokio::sync::Mutex<()>,
-    // The runtime that opened the store. A batch has transactions of many callers, so it must not wait on the runtime of one.
+    // Runtime that opened the store. A batch is shared by many callers, so it must not depend on one caller's runtime.
     runtime: Handle,
 }
 
@@ -59,7 +58,7 @@ struct Queue {
     in_flight: Option<InFlight>,
 }
 
-/// The batch that still takes transactions.
+/// Batch that still accepts transactions.
 struct OpenBatch {
     id: u64,
     term: u64,
@@ -67,7 +66,7 @@ struct OpenBatch {
     result: OutcomeSender,
 }
 
-/// The command on its way.
+/// Command that is being replicated.
 struct InFlight {
     id: u64,
     term: u64,
@@ -76,21 +75,21 @@ struct InFlight {
     result: OutcomeSender,
 }
 
-/// A batch that takes no more transactions.
+/// Batch that no longer accepts transactions.
 struct ClosedBatch {
     term: u64,
-    /// None if its transactions cancel each other out.
+    /// `None` if the transactions cancel each other out.
     command: Option<Command>,
     result: OutcomeSender,
 }
 
 type OutcomeSender = watch::Sender<Option<Outcome>>;
 
-/// How a batch ended.
+/// Final result of a batch.
 #[derive(Clone)]
 enum Outcome {
     Applied,
-    /// It changed nothing, and what it was decided on is not so.
+    /// The batch was not applied because its base state was invalidated.
     Retry(StoreError),
     Failed(StoreError),
 }
@@ -105,22 +104,22 @@ impl From<Result<(), ProposeError>> for Outcome {
     }
 }
 
-/// Where to learn what becomes of a batch.
+/// Handle for awaiting the outcome of a batch.
 struct PendingBatch {
     id: u64,
     result: watch::Receiver<Option<Outcome>>,
 }
 
-/// The result of a decision.
+/// Result of submitting a transaction to the queue.
 enum Step<R, E> {
-    /// Nothing to write, or an error. It holds if what it was decided on does.
+    /// The transaction was read-only or failed. The result is only valid if its base state is committed.
     Done(Result<R, E>, Option<PendingBatch>),
     Joined(R, PendingBatch),
-    /// The batch has no room left: decide again for the next one.
+    /// The batch is full, so the transaction must run again in the next batch.
     Full(PendingBatch),
 }
 
-/// The result of a decision in a batch.
+/// Result of running a transaction in a batch.
 enum Attempt<R, E> {
     Done(Result<R, E>),
     Full,
@@ -128,13 +127,13 @@ enum Attempt<R, E> {
 }
 
 impl Queue {
-    /// How many transactions are in the open batch of this id.
+    /// Returns the number of transactions in the open batch with this ID.
     fn transaction_count(&self, id: u64) -> usize {
         let open = self.open.as_ref().filter(|open| open.id == id);
         open.map_or(0, |open| open.batch.transactions())
     }
 
-    /// The command on its way that a decision in `term` is based on.
+    /// Returns the uncommitted batch on which a new transaction in `term` depends.
     fn pending(&self, term: u64) -> Option<PendingBatch> {
         if let Some(open) = self.open.as_ref().filter(|open| open.term == term) {
             return Some(open.pending());
@@ -143,7 +142,7 @@ impl Queue {
         Some(PendingBatch { id: in_flight.id, result: in_flight.result.subscribe() })
     }
 
-    /// The open batch is no more: its callers decide again.
+    /// Discards the open batch if it matches `predicate`, and sends `outcome` to its callers.
     fn abandon(&mut self, predicate: impl FnOnce(&OpenBatch) -> bool, outcome: Outcome) {
         if let Some(open) = self.open.take_if(|open| predicate(open)) {
             open.result.send_replace(Some(outcome));
@@ -175,7 +174,7 @@ impl Committer {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // A decision that panics takes the batch's tables with it: then the batch is lost, not the queue.
+        // A panicking transaction aborts its batch but leaves the queue usable.
         self.queue.lock()
     }
 
@@ -208,8 +207,7 @@ impl Committer {
                 Some(pending) => self.wait_for_outcome(consensus, pending).await,
                 None => Outcome::Applied,
             };
-            // Nothing of its own is replicated that would show it: another may have led since, and know
-            // more.
+            // A read-only result is not replicated, so confirm that no other leader has been elected since.
             if !has_writes && matches!(outcome, Outcome::Applied) {
                 outcome = consensus.confirm(term).boxed().await.into();
             }
@@ -230,8 +228,11 @@ impl Committer {
         (now_ns, request_id): (i64, &str),
         body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Step<R, E> {
-        queue.abandon(|open| open.term != term, retry("another term has begun"));
-        queue.abandon(|open| open.batch.is_aborted(), retry("a transaction beside it died"));
+        queue.abandon(|open| open.term != term, retry("raft term changed"));
+        queue.abandon(
+            |open| open.batch.is_aborted(),
+            retry("another transaction in the batch panicked"),
+        );
         let pending = queue.pending(term);
         let Some(open) = &mut queue.open else {
             let mut batch = self.new_batch(queue, consensus, term, now_ns);
@@ -240,7 +241,7 @@ impl Committer {
                 Attempt::Added(result) => {
                     Step::Joined(result, self.open_batch(queue, consensus, term, batch))
                 }
-                // An empty one takes whatever is not too large for any.
+                // An empty batch accepts any transaction within the size limit.
                 Attempt::Full => Step::Done(Err(too_large().into()), None),
             };
         };
@@ -251,7 +252,7 @@ impl Committer {
         }
     }
 
-    /// An empty batch on what the command on its way will leave, or on what is there.
+    /// Creates an empty batch based on the in-flight command's result, or on the current state.
     fn new_batch(&self, queue: &Queue, consensus: &Consensus, term: u64, now_ns: i64) -> Batch {
         if let Some(in_flight) = queue.in_flight.as_ref().filter(|in_flight| in_flight.term == term)
         {
@@ -262,7 +263,7 @@ impl Committer {
         Batch::new(base, last + 1, now_ns)
     }
 
-    /// Lets others join the batch until its turn comes.
+    /// Opens the batch to other transactions and schedules its proposal.
     fn open_batch(
         self: &Arc<Self>,
         queue: &mut Queue,
@@ -272,13 +273,13 @@ impl Committer {
     ) -> PendingBatch {
         queue.last_batch_id += 1;
         let id = queue.last_batch_id;
-        // It ends with the command; when the store is gone nobody waits for it.
+        // The task exits when the command completes, so it does not need to be joined.
         self.runtime.spawn(Arc::clone(self).propose_batch(consensus.clone(), id));
         let open = OpenBatch { id, term, batch, result: watch::Sender::new(None) };
         queue.open.insert(open).pending()
     }
 
-    /// Waits for its turn, proposes the batch, and tells what became of it.
+    /// Waits for the previous command, proposes the batch and publishes the outcome.
     async fn propose_batch(self: Arc<Self>, consensus: ErasedArc<Consensus>, id: u64) {
         let _guard = self.propose_lock.lock().await;
         self.wait_for_joiners(id).await;
@@ -292,15 +293,15 @@ impl Committer {
             let mut queue = self.queue();
             queue.in_flight = None;
             if let Outcome::Retry(error) | Outcome::Failed(error) = &outcome {
-                // What has gathered since was decided on what this one would have left.
+                // The open batch was based on the result of this failed command.
                 queue.abandon(|open| open.term == term, Outcome::Retry(error.clone()));
             }
         }
         result.send_replace(Some(outcome));
     }
 
-    /// Lets those join whom the command before has just answered: they tend to ask again at once, and
-    /// one command for all costs the disks less than two that take turns.
+    /// Yields so that callers of the previous command can join. They often submit again immediately, and one large
+    /// command needs less disk I/O than two alternating ones.
     async fn wait_for_joiners(&self, id: u64) {
         let (mut joined, mut idle) = (0, 0);
         while idle < IDLE_YIELDS {
@@ -311,12 +312,12 @@ impl Committer {
         }
     }
 
-    /// Makes the open batch the command on its way.
+    /// Closes the open batch and marks it as in flight.
     fn close(&self, id: u64) -> Option<ClosedBatch> {
         let mut queue = self.queue();
         let OpenBatch { term, batch, result, .. } = queue.open.take_if(|open| open.id == id)?;
         if batch.is_aborted() {
-            result.send_replace(Some(retry("a transaction beside it died")));
+            result.send_replace(Some(retry("another transaction in the batch panicked")));
             return None;
         }
         let Some(finished) = batch.finish() else {
@@ -331,7 +332,7 @@ impl Committer {
         Some(ClosedBatch { term, command: Some(Command(command)), result })
     }
 
-    /// Waits for what becomes of a batch; one that was never sent off is given up in the end.
+    /// Waits for the outcome of a batch. On timeout, a batch that was not proposed yet is abandoned.
     async fn wait_for_outcome(
         &self,
         consensus: &ErasedArc<Consensus>,
@@ -353,7 +354,7 @@ impl Committer {
     }
 }
 
-/// Runs one transaction in the batch; unless it is kept it leaves no trace.
+/// Runs one transaction in the batch. It is rolled back unless [`Attempt::Added`] is returned.
 fn run_in_batch<R, E: From<StoreError>>(
     batch: &mut Batch,
     request_id: &str,
@@ -363,7 +364,7 @@ fn run_in_batch<R, E: From<StoreError>>(
         let request_id = request_id.to_owned();
         return Attempt::Done(Err(StoreError::Duplicate { request_id, version }.into()));
     }
-    // The caller has seen to it that the batch is not lost.
+    // The caller has verified that the batch is not aborted.
     let Some(mut transaction) = batch.begin() else { return Attempt::Full };
     let response = body(&mut transaction);
     let (result, bytes) = match (response, transaction.encoded_size()) {
@@ -398,6 +399,6 @@ fn retry(reason: &str) -> Outcome {
 }
 
 fn unstable_leadership(error: &StoreError) -> StoreError {
-    // Passing, unlike a refusal: whoever asks may ask again.
-    StoreError::NoQuorum { reason: format!("leadership keeps changing ({error})") }
+    // Report a transient error, so that the caller can retry.
+    StoreError::NoQuorum { reason: format!("leadership is unstable ({error})") }
 }

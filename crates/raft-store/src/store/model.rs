@@ -1,6 +1,5 @@
-//! Random transactions, alone and sharing a command, on the store and on a model of plain maps:
-//! both must say and hold the same, and so must another replica, a subscriber, and a store restored
-//! from a snapshot.
+//! Model-based tests. Random single and batched transactions run against the store and a map-based model. The results
+//! and state must match, including on another replica, for a subscriber, and after a snapshot restore.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +21,17 @@ use crate::tables::apply::{Applied, apply};
 use crate::tables::state::State;
 use crate::{Action, Change};
 
-/// What an update is based on.
+/// Source of the version that an update is based on.
 #[derive(Debug, Clone, Copy)]
 enum Read {
-    /// What the transaction sees.
+    /// The transaction's current view.
     Now,
-    /// What the store held before the command.
+    /// The store before the command.
     Before,
     Never,
 }
 
-/// Few ids and names, so that they clash.
+/// Random operation. IDs and names come from small ranges to provoke conflicts.
 #[derive(Debug, Clone)]
 enum Step {
     CreateSecret { id: u8, name: u8 },
@@ -44,9 +43,9 @@ enum Step {
     RemoveService { id: u8 },
 }
 
-/// Service, node, slot, desired state.
+/// Service, node, slot and desired state of a task.
 type TaskRow = (u8, u8, u8, u8);
-/// Which of three secrets, configs and networks it refers to, as bits.
+/// Bit masks of the secrets, configs and networks that a service references.
 type ServiceRow = (u8, u8, u8);
 
 const DESIRED: [TaskState; 3] = [TaskState::Ready, TaskState::Running, TaskState::Shutdown];
@@ -108,7 +107,7 @@ fn service(id: u8, (secrets, configs, networks): ServiceRow) -> Service {
     Service { id: format!("v{id}"), spec: Some(spec), ..Service::default() }
 }
 
-/// Rows, each with its version.
+/// Expected rows with their versions.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Model {
     secrets: BTreeMap<u8, (u8, u64)>,
@@ -116,12 +115,12 @@ struct Model {
     services: BTreeMap<u8, (ServiceRow, u64)>,
 }
 
-/// A transaction of the model: what it writes is at version `index`.
+/// Transaction on the model that writes at version `index`.
 struct ModelTransaction<'a> {
     before: &'a Model,
     current: Model,
     index: u64,
-    /// What updates of secrets that it wrote may be based on besides.
+    /// Additional valid base versions for secrets written by this transaction.
     base_versions: BTreeMap<u8, u64>,
 }
 
@@ -255,7 +254,7 @@ impl Model {
         assert_eq!(prefixed.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
     }
 
-    /// Every index against a full scan.
+    /// Compares each index with a full scan.
     fn check_tasks(&self, view: &View, n: u8) {
         let scan = |predicate: &dyn Fn(&TaskRow) -> bool| -> Vec<String> {
             let matching = self.tasks.iter().filter(|(_, (row, _))| predicate(row));
@@ -306,7 +305,7 @@ fn check_snapshot(state: &State, model: &Model) {
     assert_same_state(state, &file.read().unwrap().unwrap().1);
 }
 
-/// The store, its model, and one who follows it.
+/// Store under test, its model and a subscriber.
 struct Harness {
     publisher: Arc<Publisher>,
     model: Model,
@@ -323,7 +322,7 @@ impl Harness {
         Self { publisher, model: Model::default(), subscription, mirror, commits }
     }
 
-    /// Transactions that share a command.
+    /// Runs transactions that share one command.
     fn run_command(&mut self, transactions: &[Vec<Step>]) {
         let base = self.publisher.view();
         let index = base.version() + 1;
@@ -365,7 +364,7 @@ impl Harness {
         assert!(requests.iter().all(is_recorded));
     }
 
-    /// Every change tells what was before, and nothing is left out.
+    /// Verifies that the subscriber receives every change with the correct previous object.
     fn check_subscription(&mut self, runtime: &tokio::runtime::Runtime) {
         let view = self.publisher.view();
         while self.subscription.version() < view.version() {
@@ -388,7 +387,7 @@ impl Harness {
         }
     }
 
-    /// Whoever resumes from a version gets exactly what came after it.
+    /// Verifies that a resumed subscription yields exactly the commits after its version.
     fn check_resumed(&self, runtime: &tokio::runtime::Runtime) {
         let middle = self.commits.len() / 2;
         let Some(version) = self.commits.get(middle).map(|commit| commit.version) else { return };

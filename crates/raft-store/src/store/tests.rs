@@ -167,7 +167,7 @@ async fn task_indexes_track_service_and_node() {
     assert_eq!(view.tasks_of_service("svc").next().unwrap().version(), 2);
     store.transact(1, |tx| tx.remove::<Task>("t1")).await.unwrap();
     assert_eq!(store.view().tasks_of_service("svc").count(), 0);
-    assert_eq!(view.tasks_of_service("svc").count(), 1, "an old view stays as it was");
+    assert_eq!(view.tasks_of_service("svc").count(), 1, "old view should be unchanged");
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn resolves_by_id_then_name_then_prefix() {
     assert_eq!(view.resolve::<Secret>("abc").unwrap().id, "abc1");
     let error = view.resolve::<Secret>("ab").unwrap_err();
     let matches = "2 matches found: abc1 (abc), abc2 (abc1)";
-    let expected = format!("secret ab is ambiguous ({matches}): name one by its id");
+    let expected = format!("secret ab is ambiguous ({matches}): specify the ID");
     assert_eq!(error.to_string(), expected);
     assert!(matches!(view.resolve::<Secret>("x"), Err(ResolveError::NotFound { .. })));
     let description = NodeDescription { hostname: "m1".into(), ..NodeDescription::default() };
@@ -260,7 +260,7 @@ async fn conflicting_hostname_is_ambiguous() {
     create(&store, node("other", NodeState::NodeReady, true)).await.unwrap();
     let error = store.view().resolve::<Node>("w1").unwrap_err().to_string();
     assert!(error.starts_with("node w1 is ambiguous (2 matches found"), "{error}");
-    assert!(error.ends_with("name one by its id"), "{error}");
+    assert!(error.ends_with("specify the ID"), "{error}");
 }
 
 #[tokio::test]
@@ -298,11 +298,11 @@ async fn subscription_resumes_from_retained_version() {
     assert_eq!(subscription.next().await.unwrap().version, 3);
     create(&store, secret("s1", "a")).await.unwrap();
     assert_eq!(subscription.next().await.unwrap().version, 4);
-    assert!(store.subscribe_after(9).is_err(), "a version of another replica");
+    assert!(store.subscribe_after(9).is_err(), "future version should be rejected");
     for n in 0..5000 {
         create(&store, Task { id: format!("u{n}"), ..Task::default() }).await.unwrap();
     }
-    assert!(store.subscribe_after(1).is_err(), "those commits are gone");
+    assert!(store.subscribe_after(1).is_err(), "evicted version should be rejected");
     assert!(store.subscribe_after(5000).is_ok());
 }
 
@@ -326,7 +326,10 @@ async fn lagging_subscriber_catches_up_with_diff() {
     assert_eq!((commit.version, commit.changes.len()), (store.view().version(), 5001));
     let removal = commit.changes.iter().find(|c| c.action == Action::Removed).unwrap();
     assert_eq!(removal.old::<Task>().unwrap().id, "gone");
-    assert!(commit.changes.iter().all(|c| c.action != Action::Updated), "it was yielded before");
+    assert!(
+        commit.changes.iter().all(|c| c.action != Action::Updated),
+        "update should not be repeated"
+    );
     create(&store, secret("s1", "a")).await.unwrap();
     assert_eq!(subscription.next().await.unwrap().version, commit.version + 1);
 }
@@ -421,7 +424,7 @@ async fn selector_matches_objects_before_and_after_change() {
     assert_eq!(
         subscription.next().await.unwrap_err(),
         Lagged,
-        "also if it selected none of what is gone"
+        "should lag even if no missed commit matched"
     );
     subscription.resync();
     create(&store, secret("y", "y")).await.unwrap();
@@ -436,10 +439,10 @@ async fn conflict_error_includes_object_and_versions() {
     let old = store.view().get::<Secret>("s1").unwrap().clone();
     store.transact(8, |tx| tx.update(old.clone())).await.unwrap();
     let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
-    let expected = "secret s1: update out of sequence: based on version 1, now at version 2";
+    let expected = "secret s1: update out of sequence: based on version 1, current version is 2";
     assert_eq!(error.to_string(), expected);
     let mut unread = old.clone();
     unread.meta = None;
     let error = store.transact(9, |tx| tx.update(unread.clone())).await.unwrap_err();
-    assert!(error.to_string().ends_with("based on version 0, now at version 2"), "{error}");
+    assert!(error.to_string().ends_with("based on version 0, current version is 2"), "{error}");
 }

@@ -1,6 +1,6 @@
-//! Applies one command to the tables: all of it or nothing, the same on every replica.
+//! Applies a command to the tables atomically and deterministically.
 //!
-//! No clock, no randomness, no I/O.
+//! This module uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,24 +17,23 @@ use super::state::State;
 use crate::error::StoreError;
 use crate::tables::change::{Action, Change};
 
-/// The tables after a command, and what it changed.
+/// Resulting state and changes of a command.
 pub(crate) struct Applied {
     pub(crate) state: Arc<State>,
     pub(crate) changes: Vec<Change>,
 }
 
-/// A command's effect, worked out by its proposer before it is replicated.
+/// Result of a command, computed by the proposer before replication.
 pub(crate) struct Precomputed {
-    /// Term and index.
+    /// Expected term and index.
     pub(crate) position: (u64, u64),
     pub(crate) command: Bytes,
-    /// The very tables it was worked out on.
+    /// Exact state from which the result was computed.
     pub(crate) base: Arc<State>,
     pub(crate) applied: Applied,
 }
 
-/// Where a proposer leaves the effect of its command for the state machine of the same replica,
-/// which then need not work it out again.
+/// Passes a precomputed result from the proposer to the local state machine, which avoids applying the command twice.
 #[derive(Clone, Default)]
 pub(crate) struct PrecomputedCell(Arc<Mutex<Option<Precomputed>>>);
 
@@ -43,7 +42,7 @@ impl PrecomputedCell {
         *self.0.lock() = Some(precomputed);
     }
 
-    /// The effect of this command at this place on exactly these tables, if it was precomputed.
+    /// Takes the precomputed result if its position, command and base state all match.
     pub(crate) fn take(
         &self,
         position: (u64, u64),
@@ -56,18 +55,18 @@ impl PrecomputedCell {
     }
 }
 
-/// What one action does, checked against the tables as they were before the command.
+/// Single action, validated against the state before the command.
 enum Step {
     Put { object: Box<Object>, old: Option<Arc<Object>> },
     Remove { old: Arc<Object> },
 }
 
-/// `base` after `command`, every written object at version `index`.
+/// Applies `command` to `base`. Written objects get version `index`.
 pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Applied, StoreError> {
     if command.index != 0 && command.index != index {
         let expected_index = command.index;
         let message =
-            format!("a change decided for log index {expected_index} came to index {index}");
+            format!("command for log index {expected_index} was committed at index {index}");
         return Err(StoreError::Rejected(message));
     }
     for request_id in &command.request_ids {
@@ -87,8 +86,7 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
     }
     let mut state = base.clone();
     state.version = index;
-    // Every name that is given up goes first, so that the order of actions does not matter to
-    // unique names.
+    // Release old names first, so that name uniqueness does not depend on the order of actions.
     for step in &steps {
         let old = match step {
             Step::Remove { old } => old,
@@ -176,7 +174,7 @@ fn apply_step(
     Ok(Change { action, object, old })
 }
 
-/// Kind and id of an object that can be stored.
+/// Validates an object and returns its kind and ID.
 pub(crate) fn key(object: &Object) -> Result<(Kind, String), StoreError> {
     let kind = object::kind(object);
     let id = object::id(object);
@@ -193,6 +191,6 @@ fn find(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
 }
 
 fn unsupported() -> StoreError {
-    let reason = "a kind or an action that this version does not know".to_owned();
+    let reason = "kind or action is not supported by this version".to_owned();
     StoreError::Invalid { kind: "object", reason }
 }

@@ -1,10 +1,9 @@
-//! Transactions that become one command: each is decided on what those before it leave, and one
-//! sync carries them all.
+//! Transaction batches. Each transaction runs on the result of the previous ones, and all are committed as one command
+//! with one sync.
 //!
-//! Pure. Filled and sent off by `committer`. To their callers they are as if run one after the
-//! other; replicas see only where the last one leaves the tables. They work in place on tables of
-//! their own, which then are what applying the command would make of the base: the proposer need
-//! not apply it.
+//! `committer` fills and proposes batches; this module performs no I/O. Transactions appear sequential to their callers,
+//! while replicas only observe the final state. A batch modifies a private copy of the tables, which equals the result
+//! of applying its command, so the proposer does not need to apply it again.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,16 +20,16 @@ use crate::tables::change::{Action, Change};
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// Bytes of a command besides its actions.
+/// Size of a command without its actions, in bytes.
 const COMMAND_OVERHEAD: usize = 64;
 
-/// Transactions on top of `base`, to be applied together at `index`.
+/// Transactions based on `base` that are applied together at `index`.
 pub(crate) struct Batch {
     base: View,
-    // Lent to the transaction at work; stays away if that one dies.
+    // Moved into the running transaction. Remains `None` if that transaction panics.
     working: Option<View>,
     index: u64,
-    /// Wall clock of the first transaction: that of all.
+    /// Wall-clock time of the first transaction, used for the whole batch.
     now_ns: i64,
     touched: Vec<(Kind, Id)>,
     touched_set: HashSet<(Kind, Id)>,
@@ -39,7 +38,7 @@ pub(crate) struct Batch {
     request_ids: Vec<String>,
 }
 
-/// A batch that is ready to be proposed.
+/// Batch that is ready to be proposed.
 pub(crate) struct FinishedBatch {
     pub(crate) base: Arc<State>,
     pub(crate) applied: Applied,
@@ -63,39 +62,39 @@ impl Batch {
         }
     }
 
-    /// Whether a transaction died in it: then nothing can come of it.
+    /// Returns whether a transaction panicked, in which case the batch cannot be committed.
     pub(crate) fn is_aborted(&self) -> bool {
         self.working.is_none()
     }
 
-    /// How many transactions are in it.
+    /// Returns the number of transactions in the batch.
     pub(crate) fn transactions(&self) -> usize {
         self.transactions
     }
 
-    /// Whether one more of this size is too much for one command of `limit` bytes.
+    /// Returns whether adding `bytes` would exceed a command size of `limit` bytes.
     pub(crate) fn is_full(&self, bytes: usize, limit: usize) -> bool {
         self.bytes + bytes > limit
     }
 
-    /// Version at which the request was, or will be, applied.
+    /// Returns the version at which the request was or will be applied.
     pub(crate) fn request_applied(&self, request_id: &str) -> Option<u64> {
         self.working.as_ref()?.request_applied(request_id)
     }
 
-    /// The next transaction, to be kept or put back; `None` if the batch is lost. It sees every
-    /// object at the version that it will have, so that a caller's older version is refused.
+    /// Starts a transaction, which must be committed or rolled back. Returns `None` if the batch is aborted. Objects
+    /// written in the batch already have their final version, so updates based on older versions are rejected.
     pub(crate) fn begin(&mut self) -> Option<Transaction> {
         let working = self.working.take()?;
         Some(Transaction::new(self.base.clone(), working, (self.index, self.now_ns)))
     }
 
-    /// Ends a transaction that is not to be: it has changed nothing.
+    /// Discards a transaction's writes.
     pub(crate) fn rollback(&mut self, transaction: Transaction) {
         self.working = Some(transaction.undo());
     }
 
-    /// Ends a transaction that is to be; `bytes` as it told.
+    /// Adds a transaction's writes to the batch. `bytes` is their encoded size.
     pub(crate) fn commit(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
         self.bytes += bytes + request_id.len();
         self.transactions += 1;
@@ -112,8 +111,7 @@ impl Batch {
         self.working = Some(working);
     }
 
-    /// What turns the base into where the last transaction left it: one change per object touched.
-    /// `None` if that is nothing.
+    /// Computes the net change for each modified object. Returns `None` if the batch has no effect.
     pub(crate) fn finish(self) -> Option<FinishedBatch> {
         let mut state = self.working?.0;
         let change = |(kind, id): &(Kind, Id)| {
@@ -147,14 +145,14 @@ impl FinishedBatch {
         self.index
     }
 
-    /// The encoded command, for the other replicas.
+    /// Encodes the command for replication.
     pub(crate) fn command(&self) -> Bytes {
         let (index, now_ns) = (self.index, self.now_ns);
         command::encode(&self.applied.changes, &self.request_ids, index, now_ns)
     }
 }
 
-/// Refuses what does not fit into a command of `limit` bytes.
+/// Returns [`StoreError::TooLarge`] if `bytes` do not fit in a command of `limit` bytes.
 pub(crate) fn check_size(bytes: usize, limit: usize) -> Result<(), StoreError> {
     let size = bytes + COMMAND_OVERHEAD;
     if size > limit { Err(StoreError::TooLarge { size, limit }) } else { Ok(()) }

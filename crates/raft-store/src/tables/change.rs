@@ -1,4 +1,4 @@
-//! What a command changes: the difference that subscribers are told of.
+//! Change events that are published to subscribers.
 
 use std::sync::Arc;
 
@@ -7,30 +7,30 @@ use swarm_api::object::Stored;
 
 use super::object;
 
-/// How an object changed.
+/// Type of change to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// It is new.
+    /// The object was created.
     Created,
-    /// It was replaced.
+    /// The object was updated.
     Updated,
-    /// It is gone.
+    /// The object was removed.
     Removed,
 }
 
-/// One object's change.
+/// Change to a single object.
 #[derive(Clone)]
 pub struct Change {
-    /// How the object changed.
+    /// Type of change.
     pub action: Action,
-    /// The object afterwards; as it last was, if removed.
+    /// New object, or its last state if it was removed.
     pub object: Arc<Object>,
-    /// The object before; `None` if created.
+    /// Previous object, or `None` if it was created.
     pub old: Option<Arc<Object>>,
 }
 
 impl std::fmt::Debug for Change {
-    // Never the object: it may hold a secret.
+    // Omit the object, which may contain a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (kind, id) = (object::kind(&self.object), object::id(&self.object));
         write!(f, "{:?} {} {id}", self.action, object::noun(kind))
@@ -38,22 +38,22 @@ impl std::fmt::Debug for Change {
 }
 
 impl Change {
-    /// The object, if it is of kind `T`.
+    /// Returns the object if it is of kind `T`.
     pub fn object<T: Stored>(&self) -> Option<&T> {
         T::from_object(&self.object)
     }
 
-    /// The object before, if it is of kind `T`.
+    /// Returns the previous object if it is of kind `T`.
     pub fn old<T: Stored>(&self) -> Option<&T> {
         T::from_object(self.old.as_deref()?)
     }
 }
 
-/// All changes of one command.
+/// All changes from one command.
 #[derive(Debug, Clone)]
 pub struct Commit {
-    /// Index of the command: version of every object it wrote.
+    /// Log index of the command, which is also the version of every object it wrote.
     pub version: u64,
-    /// In the order of the command's actions.
+    /// Changes in the order of the command's actions.
     pub changes: Vec<Change>,
 }

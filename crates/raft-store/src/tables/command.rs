@@ -1,5 +1,4 @@
-//! The replicated command as it is sent and kept: a [`RaftCommand`], written straight from the
-//! changed objects, which the tables share and which need not be copied for it.
+//! Encodes a [`RaftCommand`] directly from the changed objects, which avoids cloning objects shared with the tables.
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -10,13 +9,13 @@ use swarm_api::{Object, RaftCommand, StoreAction};
 use super::object;
 use crate::tables::change::{Action, Change};
 
-/// Keys of fields, as in `proto/`: number and wire type 2 (bytes) or 0 (integer).
+/// Protobuf keys matching `proto/`: the field number and wire type 2 (length-delimited) or 0 (varint).
 const COMMAND_ACTIONS: u8 = 1 << 3 | 2;
 const ACTION_CREATE: u8 = 1 << 3 | 2;
 const ACTION_UPDATE: u8 = 2 << 3 | 2;
 const ACTION_BASE_VERSION: u8 = 4 << 3;
 
-/// The command that makes these changes at `index`.
+/// Encodes a command that applies `changes` at `index`.
 pub(crate) fn encode(
     changes: &[Change],
     request_ids: &[String],
@@ -33,7 +32,7 @@ pub(crate) fn encode(
             }
         }
     }
-    // Messages that follow each other are one.
+    // Concatenated protobuf messages are merged on decoding.
     let request_ids = request_ids.to_vec();
     let rest = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
     out.extend_from_slice(&rest.encode_to_vec());

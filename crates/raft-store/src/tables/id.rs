@@ -1,14 +1,14 @@
-//! Ids as the tables are ordered by them: of fixed length, so that comparing two takes no more than
-//! four words, and copying a node of a tree is copying memory.
+//! Fixed-size IDs used as table keys. A comparison takes at most four `u64` operations, and cloning a tree node is a
+//! plain memory copy.
 
 use std::cmp::Ordering;
 
 use crate::error::StoreError;
 
-/// Longest id; those that the cluster makes have 25 characters.
+/// Maximum ID length in bytes. Generated IDs have 25 characters.
 pub(crate) const MAX_BYTES: usize = 31;
 
-/// An id: its text, filled up with zeros, and its length. Ordered as the texts are.
+/// Zero-padded ID followed by its length. Sorts in the same order as the string.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(align(8))]
 pub(crate) struct Id([u8; MAX_BYTES + 1]);
@@ -28,9 +28,9 @@ impl From<&str> for Id {
 }
 
 impl Id {
-    /// Before all others.
+    /// Smallest possible ID.
     pub(crate) const FIRST: Self = Self([0; MAX_BYTES + 1]);
-    /// What is too long for an id: [`check`] lets no object have it.
+    /// Sentinel for strings that are too long. [`validate`] ensures that no object has this ID.
     const INVALID: Self = Self([u8::MAX; MAX_BYTES + 1]);
 
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
@@ -44,12 +44,12 @@ impl Id {
     }
 }
 
-/// Refuses what cannot be an id.
+/// Rejects empty and overlong IDs.
 pub(crate) fn validate(kind: &'static str, id: &str) -> Result<(), StoreError> {
     let reason = match id.len() {
-        0 => "it has no id".to_owned(),
+        0 => "ID is empty".to_owned(),
         1..=MAX_BYTES => return Ok(()),
-        length => format!("its id has {length} characters; at most {MAX_BYTES} are allowed"),
+        length => format!("ID has {length} characters; the maximum is {MAX_BYTES}"),
     };
     Err(StoreError::Invalid { kind, reason })
 }
@@ -86,7 +86,7 @@ mod tests {
         let long = "a".repeat(MAX_BYTES + 1);
         assert!(Id::from(&*long) == Id::INVALID);
         let error = validate("task", &long).unwrap_err().to_string();
-        assert!(error.contains("32 characters; at most 31"), "{error}");
+        assert!(error.contains("32 characters; the maximum is 31"), "{error}");
         assert!(validate("task", "").is_err());
         assert!(validate("task", &long[1..]).is_ok());
     }

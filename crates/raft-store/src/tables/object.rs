@@ -1,14 +1,14 @@
-//! Objects of any kind, seen alike: what [`Stored`] says of a type, said of a value of [`Object`].
+//! Accessors that dispatch the [`Stored`] methods on an [`Object`] of any kind.
 
 use swarm_api::object::Stored;
 use swarm_api::{
     AuditBatch, Cluster, Config, Kind, Meta, Network, Node, Object, Secret, Service, Task,
 };
 
-/// Number of kinds, the unknown one included: size of arrays indexed by kind.
+/// Number of kinds including `Unknown`, used to size arrays indexed by kind.
 pub(crate) const KINDS: usize = 9;
 
-// Tasks come first: most objects are tasks.
+// Check tasks first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
@@ -23,32 +23,32 @@ fn kind_of<T: Stored>(_: &T) -> Kind {
     T::KIND
 }
 
-/// Kind of the object; unknown for an empty one or one of a later version.
+/// Returns the object's kind, or `Unknown` if it is empty or from a newer version.
 pub(crate) fn kind(object: &Object) -> Kind {
     dispatch!(object, Kind::Unknown, x => kind_of(x))
 }
 
-/// Id of the object; empty for an empty one.
+/// Returns the object's ID, or an empty string for an empty object.
 pub(crate) fn id(object: &Object) -> &str {
     dispatch!(object, "", x => x.id())
 }
 
-/// Name of the object; empty where it has none.
+/// Returns the object's name, or an empty string if it has none.
 pub(crate) fn name(object: &Object) -> &str {
     dispatch!(object, "", x => x.name())
 }
 
-/// Version index; 0 before the first write.
+/// Returns the version index, or 0 before the first write.
 pub(crate) fn version(object: &Object) -> u64 {
     dispatch!(object, 0, x => x.version())
 }
 
-/// Version and times.
+/// Returns the version and timestamps.
 pub(crate) fn meta(object: &Object) -> Option<&Meta> {
     dispatch!(object, None, x => x.meta())
 }
 
-/// Writes version and times.
+/// Sets the version and timestamps.
 pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
     macro_rules! set {
         ($($type:ident),*) => {
@@ -61,7 +61,7 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
     set!(Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch);
 }
 
-/// Kind in words.
+/// Returns the human-readable name of a kind.
 pub(crate) fn noun(kind: Kind) -> &'static str {
     match kind {
         Kind::Unknown => "object",

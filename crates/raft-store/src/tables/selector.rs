@@ -1,4 +1,4 @@
-//! Which changes a subscriber is told of.
+//! Filters for subscriptions.
 
 use swarm_api::object::Stored;
 use swarm_api::{Kind, Node, Object, Service, Task};
@@ -6,18 +6,18 @@ use swarm_api::{Kind, Node, Object, Service, Task};
 use super::object;
 use crate::tables::change::Change;
 
-/// Objects that all given fields fit; an empty field fits any.
+/// Object filter. All specified fields must match; empty fields match any object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// Only objects of this kind.
+    /// Matches objects of this kind.
     pub kind: Option<Kind>,
-    /// Only the object with this id.
+    /// Matches the object with this ID.
     pub id: String,
-    /// Only objects with this name.
+    /// Matches objects with this name.
     pub name: String,
-    /// The service of this id, and its tasks.
+    /// Matches the service with this ID and its tasks.
     pub service_id: String,
-    /// The node of this id, and the tasks assigned to it.
+    /// Matches the node with this ID and the tasks assigned to it.
     pub node_id: String,
 }
 
@@ -26,7 +26,7 @@ fn field_matches(expected: &str, actual: Option<&str>) -> bool {
 }
 
 impl Selector {
-    /// Whether it is one of those objects.
+    /// Returns whether the object matches the selector.
     pub fn matches(&self, object: &Object) -> bool {
         let task = Task::from_object(object);
         let service = || Service::from_object(object).map(|s| &*s.id);
@@ -38,7 +38,7 @@ impl Selector {
             && field_matches(&self.node_id, task.map(|t| &*t.node_id).or_else(node))
     }
 
-    /// Whether it is one of those objects, or was one before the change.
+    /// Returns whether the object matches before or after the change.
     pub(crate) fn matches_change(&self, change: &Change) -> bool {
         self.matches(&change.object) || change.old.as_deref().is_some_and(|old| self.matches(old))
     }

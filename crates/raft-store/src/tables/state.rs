@@ -1,7 +1,6 @@
-//! The tables and their secondary indexes, as persistent maps: a copy is a handful of reference
-//! counts.
+//! Tables and secondary indexes, stored in persistent maps so that cloning only increments a few reference counts.
 //!
-//! It checks nothing: `apply` does, before it writes here. Reading is done through [`crate::View`].
+//! This module performs no validation; `apply` validates before writing. Reads use [`crate::View`].
 
 use std::sync::Arc;
 
@@ -15,12 +14,11 @@ use super::object;
 use super::object::KINDS;
 use crate::tables::change::{Action, Change};
 
-/// How many request ids are remembered; a client retries within seconds, so this covers minutes at
-/// full load.
+/// Number of request IDs retained for deduplication. This covers minutes at full load, and clients retry within seconds.
 pub(crate) const MAX_REQUEST_IDS: usize = 10_000;
 
-/// An object in its table. Two are equal if they are one: every write makes another one, and a difference between two tables
-/// would otherwise read all the neighbours of what has changed.
+/// Table row, compared by pointer. Every write allocates a new object, and comparing by value would force a diff to read
+/// all neighbors of each changed row.
 #[derive(Clone)]
 struct Row(Arc<Object>);
 
@@ -54,7 +52,7 @@ impl Table {
         self.by_id.len()
     }
 
-    /// Every object that `later` has otherwise: as it is here, and there.
+    /// Returns the old and new value of every object that differs in `later`.
     pub(crate) fn diff<'a>(
         &'a self,
         later: &'a Table,
@@ -67,13 +65,13 @@ impl Table {
     }
 
     fn remove_name(&mut self, name: &str, id: &Id) {
-        // It may have passed to another object within the same transaction.
+        // The name may have moved to another object in the same transaction.
         if self.by_name.get(name) == Some(id) {
             self.by_name.remove(name);
         }
     }
 
-    /// Objects whose id starts with `prefix`, in order.
+    /// Returns the objects with an ID that starts with `prefix`, ordered by ID.
     pub(crate) fn by_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Object>> {
         let prefix = Id::from(prefix);
         self.by_id
@@ -83,8 +81,8 @@ impl Table {
     }
 }
 
-/// Ids of objects by something that they say or refer to. One set, because most groups are small; ids
-/// alone, because what changes most is none of that.
+/// Secondary index from a key to object IDs. It uses a single set because most groups are small, and stores only IDs
+/// because most updates do not change indexed fields.
 #[derive(Clone)]
 pub(crate) struct Index<K>(OrdSet<(K, Id)>);
 
@@ -95,7 +93,7 @@ impl<K> Default for Index<K> {
 }
 
 impl<K: Ord + Clone> Index<K> {
-    /// Leads to the object by what it says now, and no longer by what it said before.
+    /// Moves an object from the `old` key to the `new` key.
     fn update(&mut self, id: &Id, old: Option<K>, new: Option<K>) {
         if old == new {
             return;
@@ -108,17 +106,17 @@ impl<K: Ord + Clone> Index<K> {
         }
     }
 
-    /// In order.
+    /// Returns the IDs for `key` in order.
     pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &Id> {
         self.group(key.clone(), move |candidate| *candidate == key)
     }
 
-    /// The first from a key on.
+    /// Returns the first entry with a key at or after `first`.
     pub(crate) fn next(&self, first: K) -> Option<&(K, Id)> {
         self.0.range((first, Id::FIRST)..).next()
     }
 
-    /// Under all keys from `first` on that belong to it.
+    /// Returns the IDs for all consecutive keys from `first` that satisfy `in_group`.
     pub(crate) fn group(
         &self,
         first: K,
@@ -141,10 +139,10 @@ impl Index<Id> {
     }
 }
 
-/// The secondary indexes: they find objects otherwise than by id or name.
+/// Secondary indexes for lookups other than by ID or name.
 #[derive(Clone, Default)]
 pub(crate) struct Indexes {
-    /// Service and version of its template.
+    /// Keyed by service ID and spec version.
     pub(crate) tasks_by_template: Index<(Id, u64)>,
     pub(crate) tasks_by_node: Index<Id>,
     pub(crate) tasks_by_desired: Index<i32>,
@@ -154,7 +152,7 @@ pub(crate) struct Indexes {
 }
 
 impl Indexes {
-    /// The object of this id turns from `old` into `new`; `None` if there is none.
+    /// Updates the indexes for an object that changes from `old` to `new`. `None` means that the object does not exist.
     fn update(&mut self, id: &Id, old: Option<&Object>, new: Option<&Object>) {
         let object = old.or(new);
         if object.and_then(Task::from_object).is_some() {
@@ -202,29 +200,29 @@ fn configs(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
     container.into_iter().flat_map(|c| c.configs.iter().map(|r| r.config_id.as_str()))
 }
 
-/// All that is replicated.
+/// Complete replicated state.
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) version: u64,
     tables: [Table; KINDS],
     indexes: Indexes,
-    // Two ways into the same set: which version a request was applied at, and which is the oldest.
+    // Applied requests, indexed by ID for lookup and by version for eviction.
     requests: OrdMap<Arc<str>, u64>,
     requests_by_version: OrdSet<(u64, Arc<str>)>,
 }
 
 impl State {
     pub(crate) fn table(&self, kind: Kind) -> &Table {
-        // Kinds are numbered from 0 without gaps below KINDS.
+        // Kinds are numbered consecutively from 0 to `KINDS - 1`.
         &self.tables[kind as usize]
     }
 
-    /// Version at which the request was applied, if it is still remembered.
+    /// Returns the version at which the request was applied, if it is still retained.
     pub(crate) fn request(&self, id: &str) -> Option<u64> {
         self.requests.get(id).copied()
     }
 
-    /// Remembers a request, and forgets the oldest ones beyond the bound.
+    /// Records an applied request and evicts the oldest requests above the limit.
     pub(crate) fn record_request(&mut self, id: &str, version: u64) {
         let id: Arc<str> = id.into();
         self.requests.insert(Arc::clone(&id), version);
@@ -236,12 +234,12 @@ impl State {
         }
     }
 
-    /// Remembered requests, oldest first.
+    /// Returns the retained requests, oldest first.
     pub(crate) fn requests(&self) -> impl Iterator<Item = (&str, u64)> {
         self.requests_by_version.iter().map(|(version, id)| (&**id, *version))
     }
 
-    /// The object as it is kept: a task holds its template in common with others made from it.
+    /// Prepares an object for storage. Tasks created from the same template share one spec allocation.
     pub(crate) fn intern(&self, mut object: Object) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let siblings = self.indexes.tasks_by_template.get(template(task));
@@ -254,7 +252,7 @@ impl State {
         Arc::new(object)
     }
 
-    /// Inserts or replaces; the object before, if any.
+    /// Inserts or replaces an object and returns the previous value.
     pub(crate) fn put(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let table = &mut self.tables[object::kind(&object) as usize];
         let (id, name) = (Id::from(object::id(&object)), object::name(&object));
@@ -272,7 +270,7 @@ impl State {
         old
     }
 
-    /// Removes; what was there.
+    /// Removes an object and returns it.
     pub(crate) fn remove(&mut self, kind: Kind, id: impl Into<Id>) -> Option<Arc<Object>> {
         let table = &mut self.tables[kind as usize];
         let (id, Row(old)) = table.by_id.remove_with_key(&id.into())?;
@@ -281,7 +279,7 @@ impl State {
         Some(old)
     }
 
-    /// What leads from here to a later state, kind by kind.
+    /// Returns the changes from this state to `later`, grouped by kind.
     pub(crate) fn changes_until<'a>(
         &'a self,
         later: &'a State,

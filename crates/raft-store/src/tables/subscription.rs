@@ -1,4 +1,4 @@
-//! What is published when a command is applied: the newest view to readers, and the changes to subscribers.
+//! Publishes applied commands: the latest view to readers and the changes to subscribers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use super::state::State;
 use crate::tables::selector::Selector;
 use crate::tables::view::View;
 
-/// Changes that a subscriber may lag behind, or resume from. Each keeps the object as it was before
-/// in memory: with large tasks these are some 10 MB.
+/// Number of changes retained for lagging and resuming subscribers. Each change holds the previous object, which totals
+/// about 10 MB with large tasks.
 const MAX_BUFFERED_CHANGES: usize = 4096;
 
-/// The subscriber missed commits: it must start again from a whole view ([`Subscription::resync`]).
+/// Error for a subscriber that missed commits and must restart from a full view with [`Subscription::resync`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the subscriber fell behind and must read the whole store again")]
+#[error("subscriber fell behind and must resynchronize")]
 pub struct Lagged;
 
-/// The newest commits.
+/// Buffer of recent commits.
 #[derive(Default)]
 struct RecentCommits {
     commits: VecDeque<Arc<Commit>>,
@@ -41,7 +41,7 @@ impl RecentCommits {
         }
     }
 
-    /// The first commit after `version`, if it has come.
+    /// Returns the first commit after `version`, if one exists yet.
     fn after(&self, version: u64) -> Result<Option<&Arc<Commit>>, Lagged> {
         if version < self.floor {
             return Err(Lagged);
@@ -51,12 +51,12 @@ impl RecentCommits {
     }
 }
 
-/// Holds the newest view and the newest commits, and tells subscribers. One per store.
+/// Holds the latest view and recent commits of a store, and notifies subscribers.
 pub(crate) struct Publisher {
     current: ArcSwap<State>,
-    // Held while the view is set, so that a subscription starts at an exact version.
+    // Held while updating the view, so that a subscription starts at an exact version.
     recent: Mutex<RecentCommits>,
-    // Counts what there was to tell; what that is, is looked up.
+    // Notification counter. Subscribers read the commits from `recent`.
     notifier: watch::Sender<u64>,
 }
 
@@ -83,13 +83,13 @@ impl Publisher {
         self.notifier.send_modify(|count| *count += 1);
     }
 
-    /// A new version without a change: an entry of Raft's own.
+    /// Publishes a new version without changes, for Raft-internal entries.
     pub(crate) fn advance(&self, state: Arc<State>) {
         let _guard = self.recent();
         self.current.store(state);
     }
 
-    /// The tables were replaced as a whole: by a snapshot.
+    /// Publishes tables that were replaced by a snapshot.
     pub(crate) fn replace(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
@@ -114,7 +114,7 @@ impl Publisher {
     pub(crate) fn subscribe_after(self: &Arc<Self>, cursor: u64) -> Result<Subscription, Lagged> {
         let recent = self.recent();
         let view = self.view();
-        // A version that is not here yet was read from another replica.
+        // A version ahead of the local view was read from another replica.
         if cursor > view.version() {
             return Err(Lagged);
         }
@@ -123,33 +123,33 @@ impl Publisher {
     }
 }
 
-/// Follows the store from an exact version on: all commits in order, or [`Lagged`].
+/// Stream of commits starting at an exact version. Yields every commit in order or fails with [`Lagged`].
 pub struct Subscription {
     publisher: Arc<Publisher>,
     notifier: watch::Receiver<u64>,
-    /// The newest one of which it has yielded everything.
+    /// Latest view for which all commits have been yielded.
     view: View,
-    /// Version of the last commit it yielded or passed over.
+    /// Version of the last commit that was yielded or skipped.
     cursor: u64,
-    /// Empty: everything.
+    /// An empty list matches all changes.
     selectors: Vec<Selector>,
 }
 
 impl Subscription {
-    /// The newest view when it started, and later the newest of which it has yielded everything.
-    /// Unless it was resumed from a version, the first commit it yields is the one after the first
+    /// Returns the latest view for which all commits have been yielded, which initially is the view at the time of
+    /// subscription. Unless the subscription was resumed from a version, its first commit directly follows that initial
     /// view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// Version of the last commit that it has yielded, or passed over: where to resume.
+    /// Returns the version of the last yielded or skipped commit, from which a new subscription can resume.
     pub fn version(&self) -> u64 {
         self.cursor
     }
 
-    /// Yields only changes of objects that one of `selectors` selects, or selected before the
-    /// change, and no commit without such a change; with no selector, all.
+    /// Restricts the subscription to objects that match one of `selectors` before or after a change. Commits without a
+    /// matching change are skipped. An empty list matches all changes.
     #[must_use]
     pub fn select(mut self, selectors: Vec<Selector>) -> Self {
         self.selectors = selectors;
@@ -167,11 +167,10 @@ impl Subscription {
         (!changes.is_empty()).then(|| Arc::new(Commit { version, changes }))
     }
 
-    /// The next commit. After [`Lagged`] it yields nothing else until [`Self::resync`]. Safe to
-    /// cancel.
+    /// Waits for the next commit. After [`Lagged`], it keeps failing until [`Self::resync`] is called. Cancel safe.
     pub async fn next(&mut self) -> Result<Arc<Commit>, Lagged> {
         loop {
-            // Marked before the view is read: a commit that comes after that wakes the subscriber again.
+            // Mark before reading, so that a later commit wakes the subscriber.
             self.notifier.mark_unchanged();
             let next = self.take_next()?;
             if let Some(commit) = next {
@@ -181,13 +180,12 @@ impl Subscription {
                     None => continue,
                 }
             }
-            // It cannot be closed while the publisher is held; resynchronising is right in any
-            // case.
+            // The channel cannot close while the publisher is held, and a resync would be correct anyway.
             self.notifier.changed().await.map_err(|_| Lagged)?;
         }
     }
 
-    /// The next commit if it is there already.
+    /// Returns the next commit if one is available, without waiting.
     pub fn try_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
         while let Some(commit) = self.take_next()? {
             self.cursor = commit.version;
@@ -208,10 +206,10 @@ impl Subscription {
         Ok(next)
     }
 
-    /// After [`Lagged`], goes on from the newest view: all that has changed until then, as if by one
-    /// commit. What objects were in between is left out, and some of it may have been yielded
-    /// before. Costs as much as has changed. Not for one that was resumed from a version: it may
-    /// lack what came before its first view.
+    /// Recovers from [`Lagged`] by returning all changes up to the latest view as a single commit. Intermediate states
+    /// are omitted, and some changes may already have been yielded. The cost is proportional to the number of changes.
+    ///
+    /// Do not use this on a subscription resumed from a version, because changes before its initial view may be missing.
     pub fn catch_up(&mut self) -> Commit {
         let before = self.view.clone();
         let view = self.resync();
@@ -223,7 +221,7 @@ impl Subscription {
         Commit { version: view.version(), changes }
     }
 
-    /// Starts again from the newest view, which it returns.
+    /// Restarts the subscription from the latest view and returns that view.
     pub fn resync(&mut self) -> View {
         let selectors = std::mem::take(&mut self.selectors);
         *self = self.publisher.subscribe().select(selectors);

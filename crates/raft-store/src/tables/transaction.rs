@@ -1,7 +1,7 @@
-//! A set of writes that is applied as a whole or not at all. Reads through it see its own writes.
+//! Atomic transactions with read-your-writes semantics.
 //!
-//! Made by [`crate::Store::transact`]; works in place on the tables that its batch will leave, and
-//! is undone there if it is refused.
+//! A transaction is created by [`crate::Store::transact`]. It modifies the working tables of its batch directly and is
+//! rolled back if it is rejected.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use super::state::State;
 use crate::error::StoreError;
 use crate::tables::view::View;
 
-/// What an action costs besides its object: its own frame.
+/// Encoding overhead per action, in bytes.
 const ACTION_OVERHEAD: usize = 32;
 
-/// An object that was written, and how it was before this transaction.
+/// Undo record for a written object.
 struct UndoRecord {
     key: (Kind, Id),
     before: Option<Arc<Object>>,
-    /// Version that a caller may have read it at before this transaction wrote it; 0 if it made it.
+    /// Version of the object before this transaction wrote it, or 0 if the transaction created it.
     base_version: u64,
 }
 
-/// Writes on top of a view.
+/// Set of writes on top of a view.
 pub struct Transaction {
-    // Before the batch; for the times of creation.
+    // State before the batch, used to look up creation timestamps.
     base: View,
     working: View,
     meta: Meta,
@@ -39,7 +39,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// On top of `working`; what it writes is at version `index`.
+    /// Creates a transaction on `working` that writes at version `index`.
     pub(crate) fn new(base: View, working: View, (index, now_ns): (u64, i64)) -> Self {
         let now = Some(time::from_nanos(now_ns));
         let version = Some(Version { index });
@@ -47,12 +47,12 @@ impl Transaction {
         Self { base, working, meta, touched: Vec::new(), positions: HashMap::new() }
     }
 
-    /// The store with this transaction's writes, which are at the version that they will have.
+    /// Returns a view that includes this transaction's writes at their final version.
     pub fn view(&self) -> &View {
         &self.working
     }
 
-    /// Adds an object; its id is set by the caller.
+    /// Creates an object. The caller must set its ID.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let already_exists =
             |name: &str| StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() };
@@ -68,8 +68,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Replaces an object that has not changed since `object` was read; within this transaction
-    /// also what it has itself written since.
+    /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
+    /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let (expected, actual) = (object.version(), self.existing::<T>(object.id())?.version());
         if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
@@ -94,13 +94,12 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether nothing was written.
+    /// Returns whether the transaction has no writes.
     pub fn is_empty(&self) -> bool {
         self.touched.is_empty()
     }
 
-    /// Whether it leaves more than was there: something new, or something that has grown by more than
-    /// `slack` bytes.
+    /// Returns whether the transaction creates an object or grows one by more than `slack` bytes.
     pub fn grows_store(&self, slack: usize) -> bool {
         self.touched.iter().any(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id).map_or(0, |o| o.encoded_len());
@@ -111,7 +110,7 @@ impl Transaction {
         })
     }
 
-    /// What it has written of a kind: as that was before, and as it is now.
+    /// Returns the old and new value of each written object of kind `T`.
     pub fn changes<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
         let of_kind = self.touched.iter().filter(|touched| touched.key.0 == T::KIND);
         of_kind.map(|UndoRecord { key: (kind, id), before, .. }| {
@@ -157,7 +156,7 @@ impl Transaction {
         Arc::make_mut(&mut self.working.0)
     }
 
-    /// At most how large what it wrote is when encoded; `None` if it comes to nothing.
+    /// Returns an upper bound on the encoded size of the writes, or `None` if they have no net effect.
     pub(crate) fn encoded_size(&self) -> Option<usize> {
         let mut size = None;
         for UndoRecord { key: (kind, id), before, .. } in &self.touched {
@@ -170,13 +169,12 @@ impl Transaction {
         size
     }
 
-    /// The tables as it leaves them, and kind and id of all that was written, in order of the first
-    /// write.
+    /// Returns the resulting tables and the keys of the written objects, in order of first write.
     pub(crate) fn into_parts(self) -> (View, impl Iterator<Item = (Kind, Id)>) {
         (self.working, self.touched.into_iter().map(|touched| touched.key))
     }
 
-    /// The tables as they were before it.
+    /// Reverts all writes and returns the original tables.
     pub(crate) fn undo(mut self) -> View {
         let touched = std::mem::take(&mut self.touched);
         for UndoRecord { key: (kind, id), before, .. } in touched.into_iter().rev() {

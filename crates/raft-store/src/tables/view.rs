@@ -1,4 +1,4 @@
-//! An immutable, consistent picture of the store, cheap to keep and to copy.
+//! Immutable, consistent view of the store that is cheap to retain and clone.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,24 +10,24 @@ use super::id::Id;
 use super::state::State;
 use crate::error::ResolveError;
 
-/// Name of the one cluster object.
+/// Name of the singleton cluster object.
 const CLUSTER_NAME: &str = "default";
 
-/// All objects at one version.
+/// All objects at a single version.
 #[derive(Clone, Default)]
 pub struct View(pub(crate) Arc<State>);
 
 impl std::fmt::Debug for View {
-    // Never the objects: they hold secrets.
+    // Omit the objects, which may contain secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("View").field("version", &self.0.version).finish_non_exhaustive()
     }
 }
 
-/// Matches named in a message; more would be no help.
+/// Maximum number of matches listed in an error message.
 const MAX_LISTED_MATCHES: usize = 5;
 
-/// Ids with names, and of nodes the state.
+/// Formats the IDs and names of the matches, including the state for nodes.
 fn format_matches<T: Stored>(matches: &[&T]) -> String {
     let describe = |object: &&T| {
         let node = (*object as &dyn Any).downcast_ref::<Node>().map(|node| {
@@ -49,45 +49,45 @@ fn downcast<T: Stored>(object: &Arc<Object>) -> Option<&T> {
     T::from_object(object)
 }
 
-/// Unless it is removed, and kept only for those who still live off it.
+/// Downcasts an object unless it is pending deletion.
 fn downcast_live<T: Stored>(object: &Arc<Object>) -> Option<&T> {
     downcast(object).filter(|object: &&T| !object.is_pending_delete())
 }
 
 impl View {
-    /// Index of the last command in it.
+    /// Returns the log index of the last applied command.
     pub fn version(&self) -> u64 {
         self.0.version
     }
 
-    /// The object of this id.
+    /// Returns the object with this ID, unless it is pending deletion.
     pub fn get<T: Stored>(&self, id: &str) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast_live)
     }
 
-    /// As [`Self::get`], also if it is removed and only kept for those who still live off it.
+    /// Like [`Self::get`], but includes objects that are pending deletion because they are still in use.
     pub fn get_including_deleted<T: Stored>(&self, id: &str) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast)
     }
 
-    /// Those that are removed and only kept for those who still live off them.
+    /// Returns the objects that are pending deletion because they are still in use.
     pub fn pending_delete<T: Stored>(&self) -> impl Iterator<Item = &T> {
         let all = self.0.table(T::KIND).iter().filter_map(downcast);
         all.filter(|object: &&T| object.is_pending_delete())
     }
 
-    /// The object of exactly this name; tasks have none.
+    /// Returns the object with exactly this name. Tasks have no name.
     pub fn by_name<T: Stored>(&self, name: &str) -> Option<&T> {
         self.0.table(T::KIND).by_name(name).and_then(downcast)
     }
 
-    /// All objects of the kind, ordered by id.
+    /// Returns all objects of kind `T` that are not pending deletion, ordered by ID.
     pub fn all<T: Stored>(&self) -> impl Iterator<Item = &T> {
         self.0.table(T::KIND).iter().filter_map(downcast_live)
     }
 
-    /// What is not as in the `earlier` view: each object as it was and as it is. Costs as much as has changed, not as there
-    /// is.
+    /// Returns the old and new value of each object that differs from the `earlier` view. The cost is proportional to
+    /// the number of changes.
     pub fn changes_since<'a, T: Stored>(
         &'a self,
         earlier: &'a View,
@@ -96,15 +96,15 @@ impl View {
         changes.map(|(old, new)| (old.and_then(downcast), new.and_then(downcast)))
     }
 
-    /// How many objects of the kind there are.
+    /// Returns the number of objects of kind `T`.
     pub fn count<T: Stored>(&self) -> usize {
         self.0.table(T::KIND).len()
     }
 
-    /// The object that the user means: by full id, else by exact name (a node also by its
-    /// hostname), else by the only id that starts so. Of nodes with one hostname, the only one that is
-    /// not down is meant if it has the name by right: a host that left and joined again has an entry for
-    /// each time. One that took the name of another is not meant in its place.
+    /// Resolves a user-supplied reference by full ID, then by exact name (or hostname for nodes), then by unique ID prefix.
+    ///
+    /// A host that left and rejoined has multiple node entries. A shared hostname resolves to the only node that is not
+    /// down, unless that node has a hostname conflict.
     pub fn resolve<'a, T: Stored>(&'a self, reference: &str) -> Result<&'a T, ResolveError> {
         let not_found =
             || ResolveError::NotFound { kind: T::NOUN, reference: reference.to_owned() };
@@ -131,8 +131,8 @@ impl View {
         }
     }
 
-    /// Nodes of this hostname, which need not be unique: the only one that is not down, if there is such
-    /// a one and nobody had the name before it, otherwise all. Nothing for other kinds.
+    /// Returns the nodes with this hostname. If exactly one is not down and it has no hostname conflict, returns only
+    /// that node. Empty for other kinds.
     fn by_hostname<'a, T: Stored>(&'a self, hostname: &str) -> Vec<&'a T> {
         if T::KIND != Node::KIND {
             return Vec::new();
@@ -155,14 +155,14 @@ impl View {
         ids.filter_map(|id| table.get(*id)).filter_map(downcast)
     }
 
-    /// Tasks of the service, ordered by the version of their template, then by id.
+    /// Returns the service's tasks, ordered by spec version and then by ID.
     pub fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let service = Id::from(service_id);
         let first = (service, 0);
         self.lookup(self.0.indexes().tasks_by_template.group(first, move |(id, _)| *id == service))
     }
 
-    /// Of each service that has tasks, removed ones too, the first. Costs as much as there are services.
+    /// Returns the first task of each service, including removed services. The cost is proportional to the number of services.
     pub fn first_tasks(&self) -> impl Iterator<Item = &Task> {
         let mut next = (Id::FIRST, 0);
         std::iter::from_fn(move || {
@@ -172,37 +172,37 @@ impl View {
         })
     }
 
-    /// Tasks assigned to the node, ordered by id; `""` for those not assigned yet.
+    /// Returns the tasks assigned to the node, ordered by ID. Pass `""` for unassigned tasks.
     pub fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_node.get(node_id.into()))
     }
 
-    /// Tasks that are to be in this state, ordered by id.
+    /// Returns the tasks with this desired state, ordered by ID.
     pub fn tasks_desired(&self, state: TaskState) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_desired.get(state as i32))
     }
 
-    /// Services whose spec mounts the secret of this id.
+    /// Returns the services that reference the secret with this ID.
     pub fn services_using_secret(&self, id: &str) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_secret.get(id.into()))
     }
 
-    /// Services whose spec mounts the config of this id.
+    /// Returns the services that reference the config with this ID.
     pub fn services_using_config(&self, id: &str) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_config.get(id.into()))
     }
 
-    /// Services whose spec attaches to the network of this id.
+    /// Returns the services attached to the network with this ID.
     pub fn services_using_network(&self, id: &str) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_network.get(id.into()))
     }
 
-    /// The cluster object; none before the cluster is initialised.
+    /// Returns the cluster object, or `None` before the cluster is initialized.
     pub fn cluster(&self) -> Option<&Cluster> {
         self.by_name(CLUSTER_NAME)
     }
 
-    /// Version at which the request of this id was applied, if it is still remembered.
+    /// Returns the version at which the request was applied, if it is still retained.
     pub fn request_applied(&self, request_id: &str) -> Option<u64> {
         self.0.request(request_id)
     }

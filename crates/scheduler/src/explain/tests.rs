@@ -22,8 +22,8 @@ fn reports_all_failed_filters() {
     spec.placement.get_or_insert_default().constraints = vec!["node.labels.disk == ssd".into()];
     let fits = explain_spec(&cluster([drained]), &spec);
     let expected = [
-        "it is drained",
-        "6MiB memory wanted, 4MiB of 4MiB free",
+        "node is drained",
+        "6MiB memory requested, 4MiB of 4MiB available",
         "constraint node.labels.disk==ssd is not satisfied",
     ];
     assert_eq!(

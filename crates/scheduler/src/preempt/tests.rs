@@ -5,7 +5,7 @@ use swarm_api::{Task, TaskState};
 use crate::fixture::*;
 use crate::{Candidate, ClusterView, Group, Outcome, Preemption, schedule};
 
-/// Services `low` (priority -1), `mid` (0) and `high` (5).
+/// Enables preemption for services `low` (priority -1), `mid` (0) and `high` (5).
 fn with_priorities(mut cluster: ClusterView) -> ClusterView {
     cluster.priorities = Some(HashMap::from([("low".to_owned(), -1), ("high".to_owned(), 5)]));
     cluster
@@ -44,7 +44,7 @@ fn preempts_fewest_lowest_priority_tasks() {
     add_task(&mut cluster, "l2", "low", "b", 60);
     assert!(matches!(outcome(&mut cluster, "x", "low", 50), Outcome::Unschedulable(_)));
     assert_eq!(outcome(&mut cluster, "h1", "high", 50), preempts("b", &["l2"]));
-    // The room is kept for it, and the next one looks elsewhere.
+    // The freed resources are reserved for the preempting task and unavailable to later tasks.
     assert!(matches!(outcome(&mut cluster, "l3", "low", 30), Outcome::Unschedulable(_)));
     assert_eq!(outcome(&mut cluster, "h2", "high", 50), preempts("b", &["l1"]));
     assert_eq!(outcome(&mut cluster, "h3", "high", 50), preempts("a", &["m1"]));

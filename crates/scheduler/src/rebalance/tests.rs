@@ -5,7 +5,7 @@ use super::*;
 use crate::Candidate;
 use crate::fixture::*;
 
-/// So many tasks of a service on a node.
+/// Service, node and task count.
 type Assignment<'a> = (&'a str, &'a str, usize);
 
 fn moves(
@@ -107,7 +107,7 @@ proptest! {
             let result = moves(&mut cluster, &TaskSpec::default(), &layout, rebalance_limits(1, 2));
             let Some(task_move) = result.first() else { break };
             rounds += 1;
-            prop_assert!(rounds < 200, "it does not come to an end");
+            prop_assert!(rounds < 200, "rebalancing should terminate");
             for (name, node, n) in &mut layout {
                 if task_move.task_id.starts_with(*name) {
                     *n = *n + usize::from(*node == task_move.to) - usize::from(*node == task_move.from);
@@ -117,7 +117,8 @@ proptest! {
         for name in &names {
             let per_node = layout.iter().filter(|(service, ..)| service == name).map(|entry| entry.2);
             let per_node: Vec<usize> = per_node.collect();
-            prop_assert!(per_node.iter().max().unwrap() - per_node.iter().min().unwrap() <= 1, "{layout:?}");
+            prop_assert!(per_node.iter().max().unwrap() - per_node.iter().min().unwrap() <= 1,
+                "{layout:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::fixture::*;
 use crate::{Group, schedule};
 
-/// Places one task that takes over from `old`, which runs on `node`.
+/// Schedules a replacement for task `old`, which runs on `node`.
 fn replace_task(
     cluster: &mut ClusterView,
     (spec, ports): (&TaskSpec, &[PortConfig]),
@@ -66,9 +66,9 @@ fn stop_first_reuses_predecessor_resources() {
         let Outcome::StopFirst { node_id, reason } =
             replace_task(&mut cluster, (&spec, &ports), ("old", "a"), true)
         else {
-            panic!("there is no room beside it");
+            panic!("expected a stop-first outcome");
         };
-        assert_eq!(node_id, "a", "the other one does not go");
+        assert_eq!(node_id, "a", "only the predecessor's resources should be reusable");
         assert!(reason.ends_with("on 2 nodes"), "{reason}");
     }
 }
@@ -106,14 +106,14 @@ fn shared_named_resource_is_freed_after_both_tasks() {
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1).len(), 1);
     assert!(
         schedule_tasks(&mut cluster, &spec, &[], 1)[0].starts_with("no suitable node"),
-        "still taken"
+        "GPU should still be reserved"
     );
     cluster.remove_task("a", "new");
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1), ["a"]);
 }
 
 proptest! {
-    /// Line-ups are corrected, not made anew: what comes of it is the same.
+    /// Incrementally updated rankings must produce the same result as rebuilt rankings.
     #[test]
     fn replacement_preserves_predecessor_and_matches_uncached_result(
         tasks in prop::collection::vec((0usize..4, any::<bool>()), 1..12),

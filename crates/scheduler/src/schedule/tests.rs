@@ -179,7 +179,7 @@ fn preassigned_node_is_only_validated() {
         [
             Outcome::Unschedulable("no suitable node (insufficient resources on 1 node)".into()),
             Outcome::Node("b".into()),
-            Outcome::Unschedulable("no suitable node (its node is gone)".into()),
+            Outcome::Unschedulable("no suitable node (assigned node no longer exists)".into()),
         ]
     );
 }

@@ -1,5 +1,5 @@
-//! `swarmd-sockets`: keeps the daemon's listening sockets while that is restarted. Started by `swarmd`, which it outlives;
-//! everything it does is in `swarm_socket_keeper::process`.
+//! `swarmd-sockets`: holds the daemon's listening sockets across restarts. It is started by `swarmd` and outlives it.
+//! The implementation is in the library's `process` module.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -13,12 +13,12 @@ fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
-    // Fails only when it leads a session already.
+    // Only fails if this process is already a session leader.
     let _ = rustix::process::setsid();
     match swarm_socket_keeper::process::run(Path::new(control)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("swarmd-sockets ends: {error}");
+            eprintln!("swarmd-sockets exited with an error: {error}");
             ExitCode::FAILURE
         }
     }

@@ -1,4 +1,4 @@
-//! Where a network of this node has its addresses. Pure.
+//! Subnet and gateway selection for node-local networks.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,10 +6,10 @@ use ipnet::{Ipv4Net, Ipv6Net};
 
 use crate::error::{ContainersError, Result};
 
-/// Shortest prefix of a route that counts: VPNs split the default route in two.
+/// Minimum prefix length of a route that is checked for overlap. VPNs split the default route into two /1 routes.
 const MIN_ROUTE_PREFIX_LEN: u8 = 2;
 
-/// Docker's own pools: 172.17.0.0/16 to 172.31.0.0/16, and then parts of 192.168.0.0/16.
+/// Returns Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of 192.168.0.0/16.
 fn pools() -> impl Iterator<Item = Ipv4Net> {
     let large = (17..=31).map(|second| Ipv4Net::new_assert(Ipv4Addr::new(172, second, 0, 0), 16));
     let small = (0..=240)
@@ -18,7 +18,7 @@ fn pools() -> impl Iterator<Item = Ipv4Net> {
     large.chain(small)
 }
 
-/// The subnet that is asked for, or the first one that is free.
+/// Validates and returns the requested subnet, or returns the first free subnet from the default pools.
 pub fn choose(
     requested: Option<Ipv4Net>,
     taken: &[Ipv4Net],
@@ -28,18 +28,19 @@ pub fn choose(
         let is_free = |pool: &Ipv4Net| {
             !taken.iter().any(|other| overlaps(pool, other)) && !overlaps_route(pool, routes)
         };
-        let message = "all predefined address pools have been fully subnetted: give a subnet";
+        let message = "all predefined address pools have been fully subnetted: specify a subnet";
         return pools().find(is_free).ok_or_else(|| ContainersError::Invalid(message.to_owned()));
     };
     if let Some(other) = taken.iter().find(|other| overlaps(&subnet, other)) {
         let message = format!(
-            "Pool overlaps with other one on this address space: {subnet} with {other} of another \
-             network"
+            "Pool overlaps with other one on this address space: {subnet} overlaps {other} of \
+             another network"
         );
         return Err(ContainersError::Invalid(message));
     }
     if subnet.prefix_len() > 30 {
-        let message = format!("subnet {subnet} is too small: want a prefix of at most 30");
+        let message =
+            format!("subnet {subnet} is too small: expected a prefix length of at most 30");
         return Err(ContainersError::Invalid(message));
     }
     Ok(subnet)
@@ -49,18 +50,18 @@ fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
     a.contains(b) || b.contains(a)
 }
 
-/// Whether the host has a route to something with such addresses.
+/// Returns whether `subnet` overlaps a host route.
 pub fn overlaps_route(subnet: &Ipv4Net, routes: &[Ipv4Net]) -> bool {
     routes.iter().any(|route| route.prefix_len() >= MIN_ROUTE_PREFIX_LEN && overlaps(subnet, route))
 }
 
-/// A subnet of addresses that are unique and mean nothing outside (RFC 4193), of these random bits.
+/// Builds a unique local IPv6 subnet (RFC 4193) from random `bits`.
 pub fn unique_local(bits: u64) -> Ipv6Net {
     let prefix = 0xfd00_0000_0000_0000 | (bits & 0x00ff_ffff_ffff_0000);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(u128::from(prefix) << 64), 64)
 }
 
-/// The gateway that is asked for, or the subnet's first address.
+/// Validates and returns the requested gateway, which defaults to the subnet's first host address.
 pub fn gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
     let gateway = requested.or_else(|| subnet.hosts().next()).unwrap_or(subnet.network());
     if !subnet.contains(&gateway) {
@@ -68,13 +69,13 @@ pub fn gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr>
         return Err(ContainersError::Invalid(message));
     }
     if gateway == subnet.network() || gateway == subnet.broadcast() {
-        let message = format!("invalid gateway {gateway}: no host of subnet {subnet} can have it");
+        let message = format!("invalid gateway {gateway}: not a host address in subnet {subnet}");
         return Err(ContainersError::Invalid(message));
     }
     Ok(gateway)
 }
 
-/// Fails if addresses are to be taken, or to be left out, that the subnet does not have.
+/// Validates that the allocation range and the reserved addresses are within `subnet`.
 pub fn validate_ranges(
     subnet: Ipv4Net,
     range: Option<Ipv4Net>,
@@ -82,7 +83,7 @@ pub fn validate_ranges(
 ) -> Result<()> {
     let invalid = |message| Err(ContainersError::Invalid(message));
     if let Some(range) = range.filter(|range| !subnet.contains(range)) {
-        return invalid(format!("invalid ip-range {range}: it is not in subnet {subnet}"));
+        return invalid(format!("invalid ip-range {range}: not within subnet {subnet}"));
     }
     match reserved.iter().find(|address| !subnet.contains(*address)) {
         Some(other) => invalid(format!("no matching subnet for aux-address {other}")),
@@ -109,7 +110,7 @@ mod tests {
         assert!(overlap.starts_with("Pool overlaps"), "{overlap}");
         let routes = nets(&["172.17.3.0/28"]);
         let subnet = choose(requested, &[], &routes).unwrap();
-        assert!(overlaps_route(&subnet, &routes), "it was asked for all the same");
+        assert!(overlaps_route(&subnet, &routes), "requested subnet may overlap a host route");
         assert!(choose(Some("192.0.2.0/31".parse().unwrap()), &[], &[]).is_err());
     }
 

@@ -1,4 +1,4 @@
-//! A cluster that does not exist: nodes, stacks and tasks, some of them in trouble.
+//! A simulated cluster with nodes, stacks and tasks, including some failing tasks.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -12,7 +12,7 @@ use swarm_api::*;
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
 
-/// What runs there: stack, name and image.
+/// Sample services as (stack, name, image).
 const SERVICES: [(&str, &str, &str); 11] = [
     ("shop", "shop_web", "nginx:1.27"),
     ("shop", "shop_api", "registry.example.com/shop/api:4.2.1"),
@@ -32,14 +32,14 @@ const SERVICES: [(&str, &str, &str); 11] = [
 ];
 const GIB: i64 = 1 << 30;
 
-/// Everything there is. Clones share it.
+/// Handle to the simulated cluster. Clones share the same state.
 #[derive(Clone)]
 pub struct FakeCluster {
     state: Arc<Mutex<State>>,
     changes: broadcast::Sender<WatchMessage>,
 }
 
-/// The objects, as the managers store them.
+/// Cluster objects, in the format of the managers' store.
 pub struct State {
     pub cluster: Cluster,
     pub nodes: Vec<Node>,
@@ -143,7 +143,7 @@ impl State {
         self.services.push(service);
     }
 
-    /// Adds a task, which is in trouble for some values of `look`.
+    /// Adds a task. Some values of `variant` produce a pending, starting or failing task.
     fn add_task(&mut self, service: &Service, slot: u64, variant: usize) -> Task {
         let up: Vec<&Node> = self.nodes.iter().filter(|node| node.is_available()).collect();
         let node = up.get((self.version as usize * 7 + slot as usize) % up.len().max(1));
@@ -195,7 +195,7 @@ impl State {
         task
     }
 
-    /// What nodes and services use; with `is_long`, for hours.
+    /// Returns node and service usage: several hours of samples if `with_history` is set, otherwise one sample.
     pub fn usage(&self, with_history: bool) -> GetUsageResponse {
         let count = if with_history { 900 } else { 1 };
         let series = |index: usize, id: &String| {
@@ -219,7 +219,7 @@ impl State {
         GetUsageResponse { nodes: nodes.collect(), services: services.collect(), tasks: Vec::new() }
     }
 
-    /// Who did what.
+    /// Returns sample audit events.
     pub fn audit_events(&self) -> Vec<AuditEvent> {
         let event = |seconds, user: &str, action: &str, object: &str, outcome: &str| AuditEvent {
             timestamp: ago(seconds),
@@ -239,7 +239,7 @@ impl State {
 }
 
 impl FakeCluster {
-    /// With so many nodes and services, and about as many tasks.
+    /// Creates a cluster with the specified numbers of nodes and services, and approximately `tasks` tasks.
     pub fn new(nodes: usize, tasks: usize, services: usize) -> Self {
         let cluster = Cluster {
             spec: Some(ClusterSpec { annotations: annotations("prod", ""), ..Default::default() }),
@@ -258,7 +258,7 @@ impl FakeCluster {
         self.state.lock()
     }
 
-    /// Has a task move to another node, as if it had been rebalanced.
+    /// Moves a task to another node to simulate rebalancing.
     pub fn step(&self) {
         let mut state = self.state();
         let index = state.version as usize * 13 % state.tasks.len();
@@ -275,7 +275,7 @@ impl FakeCluster {
         self.publish([old.into_object(), new.into_object()]);
     }
 
-    /// Stores another spec of a service.
+    /// Updates the spec of a service.
     pub fn update_service(&self, request: UpdateServiceRequest) {
         let mut state = self.state();
         let meta = state.meta(0);
@@ -294,18 +294,18 @@ impl FakeCluster {
             previous: None,
         };
         let events = objects.into_iter().map(event).collect();
-        // Nobody may look.
+        // Fails if there are no subscribers.
         let _ = self.changes.send(WatchMessage { events, ..WatchMessage::default() });
     }
 
-    /// Changes from now on, after a greeting.
+    /// Streams subsequent changes after an initial empty message.
     pub fn watch(&self) -> impl Stream<Item = WatchMessage> + Send + use<> {
         let changes = BroadcastStream::new(self.changes.subscribe());
         let changes = changes.filter_map(|change| std::future::ready(change.ok()));
         stream::iter([WatchMessage::default()]).chain(changes)
     }
 
-    /// A line each second.
+    /// Streams sample logs at one line per second.
     pub fn logs(&self) -> impl Stream<Item = SubscribeLogsMessage> + Send + use<> {
         let tasks: Vec<String> = self.state().tasks.iter().map(|task| task.id.clone()).collect();
         stream::unfold(0_usize, move |number| {

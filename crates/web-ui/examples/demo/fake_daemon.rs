@@ -1,5 +1,5 @@
-//! Answers the calls that pages make, as a daemon would.
-#![allow(clippy::expect_used, reason = "an example ends where it fails")]
+//! Fake daemon that serves the gRPC calls of the web UI.
+#![allow(clippy::expect_used, reason = "the example may panic on errors")]
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use crate::fake_cluster::FakeCluster;
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// The services of a daemon of `world`.
+/// Returns a gRPC service backed by `world`.
 pub fn service(
     world: FakeCluster,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
@@ -74,18 +74,20 @@ fn handle(world: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
             drop(state);
             streaming(world.logs())
         }
-        _ => Status::permission_denied(format!("nobody may call {path} here")).into_http(),
+        _ => Status::permission_denied(format!("{path} is not available in this example"))
+            .into_http(),
     }
 }
 
 fn decode<M: Message + Default>(body: &[u8]) -> M {
-    M::decode(body).expect("a message")
+    M::decode(body).expect("request should be a valid message")
 }
 
-/// A message with its head, as gRPC sends it.
+/// Encodes a message with the gRPC length prefix.
 fn encode_frame(message: &impl Message) -> Frame<Bytes> {
     let payload = message.encode_to_vec();
-    let length = u32::try_from(payload.len()).expect("a short message").to_be_bytes();
+    let length =
+        u32::try_from(payload.len()).expect("message length should fit in u32").to_be_bytes();
     Frame::data([&[0], &length[..], &payload].concat().into())
 }
 
@@ -102,5 +104,5 @@ fn streaming<M: Message>(messages: impl Stream<Item = M> + Send + 'static) -> Re
 fn respond(frames: impl Stream<Item = Frame<Bytes>> + Send + 'static) -> Response<Body> {
     let body = Body::new(StreamBody::new(frames.map(Ok::<_, Status>)));
     let response = Response::builder().header("content-type", "application/grpc");
-    response.body(body).expect("a valid answer")
+    response.body(body).expect("response should be valid")
 }

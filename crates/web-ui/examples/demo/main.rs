@@ -1,6 +1,6 @@
-//! Serves the pages of a cluster that does not exist, to look at them: `cargo run -p swarm-web-ui --example demo -- 3 40 8`, with
-//! the numbers of nodes, tasks and services. Every few seconds something happens there, unless the last word is `still`.
-#![allow(clippy::expect_used, reason = "an example ends where it fails")]
+//! Serves the web UI for a simulated cluster: `cargo run -p swarm-web-ui --example demo -- 3 40 8`. The arguments are
+//! the numbers of nodes, tasks and services. The cluster changes every few seconds, unless the last argument is `still`.
+#![allow(clippy::expect_used, reason = "the example may panic on errors")]
 
 mod fake_cluster;
 mod fake_daemon;
@@ -17,7 +17,7 @@ use fake_cluster::FakeCluster;
 const PORT: u16 = 8999;
 const STEP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Pretends to deploy.
+/// A deployer that only reports the size of the Compose file.
 struct FakeDeployer;
 
 impl Deploy for FakeDeployer {
@@ -34,7 +34,7 @@ async fn main() {
     let is_still = args.last().is_some_and(|arg| arg == "still");
     let numbers = &args[..args.len() - usize::from(is_still)];
     let number = |index: usize, default: usize| {
-        numbers.get(index).map_or(default, |arg| arg.parse().expect("a number"))
+        numbers.get(index).map_or(default, |arg| arg.parse().expect("argument should be a number"))
     };
     let tasks = number(1, 24);
     let world = FakeCluster::new(number(0, 3), tasks, number(2, (tasks / 5).max(5)));
@@ -48,7 +48,7 @@ async fn main() {
         deploy: Some(Arc::new(FakeDeployer)),
         authenticator: None,
     });
-    let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("a free port");
+    let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("failed to bind port");
     let path = site.login_path(User::new("ann".into(), connection));
     println!("http://127.0.0.1:{PORT}{path}");
     if !is_still {

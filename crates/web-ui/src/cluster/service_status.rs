@@ -1,4 +1,4 @@
-//! How a service is: how many of its tasks run, how far an update is, and what keeps the rest.
+//! Service status: task counts, update progress and reasons why tasks are not running.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use swarm_docker_types::display::{reason, waiting_reason};
 use super::Cluster;
 use super::task_style::TaskStyle;
 
-/// A service and its tasks, the newest first.
+/// A service with its tasks, newest first.
 #[derive(Debug)]
 pub struct ServiceStatus<'a> {
     pub service: &'a Service,
@@ -19,26 +19,26 @@ pub struct ServiceStatus<'a> {
     pub counts: ServiceCounts,
 }
 
-/// What keeps a task from running.
+/// The reason why a task is not running.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TaskError {
     pub message: String,
-    /// When it is tried again.
+    /// Time of the next start attempt.
     pub retry_at: Option<Timestamp>,
 }
 
 impl<'a> ServiceStatus<'a> {
-    /// Of a service in `cluster`.
+    /// Computes the status of `service`.
     pub fn new(cluster: &Cluster, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
         Self { service, tasks, counts: counts(cluster, service, tasks) }
     }
 
-    /// Whether all tasks run that are to.
+    /// Returns whether all desired tasks are running.
     pub fn is_converged(&self) -> bool {
         self.service.is_job() || self.counts.running >= self.counts.desired
     }
 
-    /// Tasks of the present spec that run.
+    /// Counts the running tasks that use the current spec.
     fn updated_count(&self) -> usize {
         let is_new = |task: &&&Task| {
             let is_current = task.spec_version == self.service.spec_version;
@@ -47,13 +47,13 @@ impl<'a> ServiceStatus<'a> {
         self.tasks.iter().filter(is_new).count()
     }
 
-    /// The update that is under way, paused, or was taken back, in words.
+    /// Describes the update if it is in progress, paused or rolled back.
     pub fn update_summary(&self) -> Option<String> {
         let status = self.service.update_status.as_ref()?;
         let progress = || format!("{} of {} done", self.updated_count(), self.counts.desired);
         let describe = |state: &str| match status.message.as_str() {
             "" | "rollback completed" => state.to_owned(),
-            // The managers' messages begin with what has happened.
+            // The managers' messages already start with the state.
             message if message.starts_with(state) => message.to_owned(),
             message => format!("{state}: {message}"),
         };
@@ -67,7 +67,7 @@ impl<'a> ServiceStatus<'a> {
         }
     }
 
-    /// What keeps tasks from running, once for each reason.
+    /// Returns the distinct reasons why tasks are not running.
     pub fn errors(&self) -> Vec<TaskError> {
         let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
         for task in self.tasks {
@@ -84,7 +84,7 @@ impl<'a> ServiceStatus<'a> {
     }
 }
 
-/// Why the newest wanted task of a slot does not run; `None` if it does, or is only on its way.
+/// Returns the reason why a slot's newest desired task is not running, or `None` if it is running or starting normally.
 fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     let index = tasks.iter().position(|task| task.should_run())?;
     let task = tasks[index];
@@ -105,17 +105,18 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     (!message.is_empty()).then_some(TaskError { message, retry_at })
 }
 
-/// Whether it is started later, because the one before it has ended.
+/// Returns whether the task is waiting for its restart delay.
 pub fn is_delayed(task: &Task) -> bool {
     task.desired_state() == TaskState::Ready && task.start_after.is_some() && !task.is_terminal()
 }
 
-/// Why a task does not run, in words that stay true while nothing changes. [`Trouble::again_at`] is for the rest.
+/// Describes why a task is not running. The text is independent of the current time; [`TaskError::retry_at`] provides
+/// the time-dependent part.
 pub fn pending_reason(task: &Task) -> String {
     if is_delayed(task) && task.consecutive_failures > 0 {
         return format!("failed {} in a row", format_times(task.consecutive_failures));
     }
-    // Whenever it was to start: by then nothing is left to wait for but the task before it.
+    // Evaluate after the scheduled start time, when the task can only be waiting for its predecessor.
     let due = task.start_after.map_or(0, |at| at.seconds.max(0).unsigned_abs() + 1);
     waiting_reason(task, SystemTime::UNIX_EPOCH + Duration::from_secs(due))
 }
@@ -124,7 +125,7 @@ fn format_times(count: u32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-/// As the managers count them for `service ls`.
+/// Counts tasks with the same rules that the managers use for `service ls`.
 fn counts(cluster: &Cluster, service: &Service, tasks: &[&Task]) -> ServiceCounts {
     let newest = service.latest_run().map_or(0, |run| run.iteration);
     let is_up = |task: &Task| cluster.nodes.get(&task.node_id).is_some_and(|node| !node.is_down());
@@ -189,7 +190,7 @@ mod tests {
         let [error] = &service_status.errors()[..] else { panic!("{service_status:?}") };
         assert_eq!(error.message, "task: non-zero exit (1) (3 times)");
         assert_eq!(error.retry_at, next.start_after);
-        assert!(service_status.is_converged(), "one replica is asked for");
+        assert!(service_status.is_converged(), "only one replica is desired");
     }
 
     #[test]

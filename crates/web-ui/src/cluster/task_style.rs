@@ -1,25 +1,25 @@
-//! How a task looks from afar: one word for what matters of its states.
+//! Maps a task's actual and desired state to a display style.
 
 use swarm_api::{Node, Task, TaskState};
 
-/// What a task does, as its colour and shape tell.
+/// Display state of a task, which determines its color and shape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskStyle {
-    /// It failed, or fails again and again.
+    /// The task failed or is in a crash loop.
     Failed,
-    /// It has no node, or waits for something.
+    /// The task is unscheduled or blocked.
     Waiting,
     Starting,
-    /// Its node is silent.
+    /// The task's node is down.
     Unknown,
     Stopping,
     Running,
-    /// It has ended as it should.
+    /// The task terminated normally.
     Finished,
 }
 
 impl TaskStyle {
-    /// The look of `task`, which is on `node` if it is on any.
+    /// Returns the style for `task`. `node` is the task's node, if assigned.
     pub fn for_task(task: &Task, node: Option<&Node>) -> Self {
         let is_node_down = node.is_some_and(Node::is_down);
         match task.state() {
@@ -34,7 +34,7 @@ impl TaskStyle {
         }
     }
 
-    /// Its name in style sheets and on pages.
+    /// Returns the name used in style sheets and labels.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failed => "failed",
@@ -48,7 +48,7 @@ impl TaskStyle {
     }
 }
 
-/// Whether the map shows the task: those that are to be there, and those that are still there.
+/// Returns whether the map shows the task, because it should be running or is still on its node.
 pub fn is_on_map(task: &Task) -> bool {
     let has_finished = task.state() == TaskState::Complete;
     (task.should_run() && !has_finished) || task.is_on_node()

@@ -1,5 +1,4 @@
-//! Looks at each request before anything else does: whether it is meant for this server, comes from its own pages, and whose it
-//! is.
+//! Outermost middleware: validates the `Host` and `Origin` headers and authenticates the user.
 
 use std::sync::atomic::Ordering;
 
@@ -21,17 +20,17 @@ use crate::page;
 use crate::session::{Permit, User};
 use crate::view::View;
 
-/// Only what this server sends is run or loaded, and nobody frames its pages.
+/// Content Security Policy that allows only same-origin resources and forbids framing.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
-/// The same for the page with a terminal, whose program writes styles.
+/// Policy for the terminal page, which also allows the inline styles that the terminal emulator generates.
 const CSP_INLINE_STYLES: &str = "default-src 'none'; script-src 'self'; \
     style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; \
     frame-ancestors 'none'; base-uri 'none'";
-/// Has the key of the page. Pages of other sites cannot send it without being asked for it, which is never granted.
+/// Header that contains the page key. Cross-origin pages cannot send it without a CORS preflight, which is never approved.
 const PAGE_KEY_HEADER: &str = "x-swarm-page";
 
-/// Refuses a request, or passes it on with its user.
+/// Rejects a request, or forwards it with its authenticated user.
 pub async fn require_auth(
     State(server): State<Server>,
     mut request: Request,
@@ -55,8 +54,8 @@ pub async fn require_auth(
     response
 }
 
-/// Answers a request that is let through. If somebody who is logged in has sent it, the connection counts as busy until he has
-/// the whole answer, unless he has many of them.
+/// Runs an authorized request. For a logged-in user with an available permit, marks the connection as busy until the
+/// response is sent.
 async fn run_authorized(server: &Server, request: Request, next: Next) -> Response {
     let busy = request.extensions().get::<Busy>().cloned();
     let user = request.extensions().get::<User>();
@@ -76,7 +75,7 @@ async fn run_authorized(server: &Server, request: Request, next: Next) -> Respon
     })
 }
 
-/// Says when it is dropped that nobody is being answered any more.
+/// Marks the connection as idle on drop.
 struct BusyGuard {
     busy: Busy,
     _permit: Permit,
@@ -88,24 +87,24 @@ impl Drop for BusyGuard {
     }
 }
 
-/// Lets the page have styles of its own.
+/// Allows inline styles in the response.
 pub fn allow_inline_styles(response: &mut Response) {
     let policy = HeaderValue::from_static(CSP_INLINE_STYLES);
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
 }
 
-/// The key of a page that connects: browsers let it send no headers then.
+/// Extracts the page key from a query string. Browsers cannot set headers on WebSocket and EventSource requests.
 fn key_from_query(query: Option<&str>) -> Option<&str> {
     query?.split('&').find_map(|pair| pair.strip_prefix("key="))
 }
 
-/// Returns whether the session cookie is enough to `GET` a path. Browsers send no page key when they navigate, so these pages
-/// show the state of the cluster, but no specs, logs or audit events.
+/// Returns whether the session cookie is sufficient to `GET` a path. Browsers send no page key when they navigate, so
+/// these pages show the cluster state, but no specs, logs or audit events.
 fn is_page(path: &str) -> bool {
     View::from_path(path).is_some() || ["/usage", "/deploy", "/live"].contains(&path)
 }
 
-/// The value of a cookie.
+/// Returns the value of a cookie.
 pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs =
@@ -114,13 +113,13 @@ pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
 }
 
 impl Server {
-    /// The page for somebody whom nobody knows.
+    /// Returns the login page for an unauthenticated request.
     pub fn login_required(&self) -> Response {
         (StatusCode::UNAUTHORIZED, Html(page::login(self.0.authenticator.is_some())))
             .into_response()
     }
 
-    /// Returns whether a `Host` header names this server. With TLS, the names are those of the certificate.
+    /// Returns whether a `Host` header matches this server. With TLS, the certificate's names are used.
     fn is_allowed_host(&self, host: &str) -> bool {
         let Some(authenticator) = &self.0.authenticator else {
             return self.0.hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));
@@ -138,7 +137,7 @@ impl Server {
         let authority = request.uri().authority().map(|authority| authority.as_str());
         let host = header(HOST).or(authority).unwrap_or_default();
         if !self.is_allowed_host(host) {
-            return reject(StatusCode::MISDIRECTED_REQUEST, "this server has another name");
+            return reject(StatusCode::MISDIRECTED_REQUEST, "invalid Host header");
         }
         let is_safe = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_same_origin = header(ORIGIN)
@@ -146,10 +145,10 @@ impl Server {
             .is_some_and(|(_, origin)| origin == host);
         let is_trusted = is_same_origin && headers.contains_key(PAGE_KEY_HEADER);
         if !is_safe && !is_trusted {
-            return reject(StatusCode::FORBIDDEN, "only pages of this server may do that");
+            return reject(StatusCode::FORBIDDEN, "cross-origin requests are not allowed");
         }
         if headers.contains_key(UPGRADE) && !is_same_origin {
-            return reject(StatusCode::FORBIDDEN, "only pages of this server may connect");
+            return reject(StatusCode::FORBIDDEN, "cross-origin connections are not allowed");
         }
         let path = request.uri().path();
         if ["/login", "/login/challenge"].contains(&path) || path.starts_with("/assets/") {
@@ -160,7 +159,7 @@ impl Server {
         let session = cookie(headers, &self.0.cookie_name);
         let Some(auth) = session.and_then(|session| self.0.sessions.authenticate(&session, key))
         else {
-            return reject(StatusCode::UNAUTHORIZED, "log in first");
+            return reject(StatusCode::UNAUTHORIZED, "authentication required");
         };
         let is_page_load = is_safe && !headers.contains_key(UPGRADE) && is_page(path);
         if !is_page_load && !auth.has_page_key {

@@ -1,4 +1,4 @@
-//! Charges each request to its logged-in user, or else to the address of the connection.
+//! Charges each request to the logged-in user, or to the connection's address if there is no user.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -9,7 +9,8 @@ use swarm_budget::{Caller, Protocol, Tier};
 
 use crate::session::User;
 
-/// Runs after the guard, which identifies the user. `swarmctl ui` has no budgets: its requests count at the daemon.
+/// Middleware that runs after authentication has identified the user. `swarmctl ui` has no budgets, because the daemon
+/// accounts for its requests.
 pub async fn enforce(request: Request, next: Next) -> Response {
     let Some(address) = swarm_budget::current() else { return next.run(request).await };
     let account = match request.extensions().get::<User>() {

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use crate::session::User;
 
-/// How long a challenge is valid.
+/// Validity period of a challenge.
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(120);
-/// Maximum logins of one client within that time. It bounds the set of used challenges.
+/// Maximum number of logins per client within [`CHALLENGE_LIFETIME`]. Bounds the set of used challenges.
 const MAX_RECENT_LOGINS: usize = 256;
-/// Maximum bytes of a challenge.
+/// Maximum challenge length in bytes.
 const MAX_CHALLENGE_LEN: usize = 128;
 
 /// Proof of possession of a client's private key.
@@ -34,7 +34,7 @@ pub trait Authenticator: Send + Sync {
     /// Returns whether the server certificate is valid for `name`, a DNS name or an IP address.
     fn is_server_name(&self, name: &str) -> bool;
 
-    /// Verifies a proof from the address `from`. Returns its user, or the reason for denying the login.
+    /// Verifies a proof received from `remote_addr`. Returns the user, or the reason for denying the login.
     fn authenticate(&self, proof: &Proof, remote_addr: Option<SocketAddr>) -> Result<User, String>;
 }
 
@@ -56,7 +56,7 @@ impl LoginForm {
     }
 }
 
-/// Why a login is rejected.
+/// The reason for a rejected login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     #[error("the signature is not hexadecimal")]
@@ -69,7 +69,7 @@ pub enum LoginError {
 
 /// Issues and redeems challenges of the form `SERVER.SECONDS.NONCE`.
 ///
-/// Issuing stores nothing, so anonymous requests cannot exhaust memory or evict the challenges of others. A challenge is
+/// Issuing is stateless, so anonymous requests cannot exhaust memory or evict other clients' challenges. A challenge is
 /// recorded only after its signature has been verified.
 pub struct Challenges {
     /// Distinguishes this process from other managers with the same host name, and from its predecessors.

@@ -1,34 +1,34 @@
-//! Deploying stacks. Whoever serves the pages does it, with the code that `swarmctl stack deploy` has.
+//! Stack deployment. The hosting process provides the implementation, which is shared with `swarmctl stack deploy`.
 
 use std::pin::Pin;
 
 use serde::Deserialize;
 
-/// What a user wants to deploy.
+/// A stack deployment request.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Deployment {
     pub stack: String,
-    /// The text of a compose file.
+    /// Contents of the Compose file.
     pub file: String,
-    /// Whether services of the stack go that the file does not have.
+    /// Whether to remove the stack's services that are not defined in the file.
     #[serde(default)]
     pub prune: bool,
-    /// `deploy`, or something else to show what would happen.
+    /// `deploy` to apply the changes; any other value requests a dry run.
     pub step: String,
 }
 
 impl Deployment {
-    /// Whether it is only tried.
+    /// Returns whether this is a dry run.
     pub fn is_dry_run(&self) -> bool {
         self.step != "deploy"
     }
 }
 
-/// What was done or would be done, or why not, in words.
+/// Future that resolves to a description of the applied or planned changes, or to an error message.
 pub type DeployFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
 /// Deploys stacks.
 pub trait Deploy: Send + Sync {
-    /// Does it, or shows what it would do.
+    /// Deploys a stack or performs a dry run.
     fn deploy(&self, deployment: Deployment) -> DeployFuture;
 }

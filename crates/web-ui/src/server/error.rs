@@ -1,21 +1,21 @@
-//! Why a request was not carried out, as a status and a line of text.
+//! HTTP errors of the web UI.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use swarm_client::CallError;
 use tonic::Code;
 
-/// The answer to a request that is refused.
+/// An error response with a status code and a plain-text message.
 #[derive(Debug)]
 pub struct HttpError(pub StatusCode, pub String);
 
 impl HttpError {
-    /// Nothing is there.
+    /// Returns a 404 error.
     pub fn not_found() -> Self {
-        Self(StatusCode::NOT_FOUND, "this is not there any more".to_owned())
+        Self(StatusCode::NOT_FOUND, "resource not found".to_owned())
     }
 
-    /// What was asked for makes no sense.
+    /// Returns a 422 error for an invalid request.
     pub fn invalid(message: String) -> Self {
         Self(StatusCode::UNPROCESSABLE_ENTITY, message)
     }

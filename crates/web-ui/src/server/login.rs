@@ -53,7 +53,7 @@ pub(super) async fn with_signature(
 ) -> Result<Response, HttpError> {
     let authenticator = server.0.authenticator.as_ref().ok_or_else(HttpError::not_found)?;
     let denied = |error: LoginError| HttpError(StatusCode::FORBIDDEN, error.to_string());
-    // The guard has checked it against the certificate.
+    // The auth middleware has already validated the host against the certificate.
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let proof = form.proof(host).map_err(denied)?;
     let user = authenticator

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use super::challenge::Proof;
 use super::*;
 
-/// A server whose managers never answer.
+/// Creates a server with unreachable managers, and a user for it.
 fn test_server() -> (Server, User) {
     let line = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
     let hosts = vec!["127.0.0.1:1".to_owned()];
@@ -90,7 +90,7 @@ async fn cookie_without_page_key_grants_read_only_access() {
     }
 }
 
-/// Whether the connection keeps its place while this is answered.
+/// Returns whether the connection is marked busy while the request is served.
 async fn is_marked_busy(server: &Server, path: &str, cookie: &str) -> bool {
     let (mut browser, stream) = duplex(64 << 10);
     let (server, busy) = (server.clone(), Busy::default());

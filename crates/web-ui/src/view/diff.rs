@@ -1,4 +1,4 @@
-//! What a page consists of, and how that differs from what a browser has. Pure.
+//! Page content as HTML fragments, and diffing against the browser's copy. Performs no I/O.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -6,29 +6,29 @@ use std::ops::Range;
 use maud::Markup;
 use serde::Serialize;
 
-/// A piece of a page, whose outermost element has its id.
+/// HTML fragment identified by the ID of its root element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fragment {
     pub id: String,
     pub html: String,
-    /// Where the elements of a long list are in it, one after the other.
+    /// Byte ranges of consecutive list rows in `html`.
     rows: Vec<Range<usize>>,
 }
 
-/// All pieces, in their order.
+/// Ordered fragments of a page.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PageContent {
-    /// Of the element around them.
+    /// CSS class of the enclosing element.
     pub class: String,
     pub fragments: Vec<Fragment>,
 }
 
-/// What has changed, as the page's script reads it.
+/// Incremental update in the format expected by the browser script.
 #[derive(Debug, Serialize)]
 pub struct Patch<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<&'a str>,
-    /// Ids of all parts, if others are there than before.
+    /// IDs of all fragments, if the set or order of fragments changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<Vec<&'a str>>,
     parts: Vec<FragmentPatch<'a>>,
@@ -55,7 +55,7 @@ impl PageContent {
         self.add_list(id, html, &[]);
     }
 
-    /// Adds a part with `rows` in it, which stand one after the other in one element. Each has an id or address of its own.
+    /// Adds a fragment that contains `rows` as consecutive children of one element. Each row must have a unique ID or link.
     pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
         let (html, mut end) = (html.into_string(), 0);
         let ranges = rows.iter().filter_map(|row| {
@@ -67,7 +67,7 @@ impl PageContent {
         self.fragments.push(Fragment { id: id.into(), html, rows });
     }
 
-    /// What a browser with `former` has to be told; nothing if it shows the same.
+    /// Returns the patch that transforms `previous` into `self`, or `None` if they are equal.
     pub fn diff<'a>(&'a self, previous: &Self) -> Option<Patch<'a>> {
         let existing: HashMap<&str, &Fragment> =
             previous.fragments.iter().map(|fragment| (fragment.id.as_str(), fragment)).collect();
@@ -95,7 +95,7 @@ impl Fragment {
         self.rows.iter().map(|range| &self.html[range.clone()]).collect()
     }
 
-    /// Its text for somebody who has `former`: of rows that are as they were, and where they were, only the first is named.
+    /// Returns the HTML with each run of unchanged rows from `previous` replaced by a stub.
     fn diff(&self, previous: &Self) -> String {
         let (Some(first), Some(last)) = (self.rows.first(), self.rows.last()) else {
             return self.html.clone();
@@ -120,9 +120,9 @@ impl Fragment {
     }
 }
 
-/// Stands for `count` rows, of which `row` is the first: it without its contents.
+/// Returns a placeholder for `count` rows: the first row's element without its content.
 fn stub(row: &str, count: usize) -> String {
-    // In attributes, this sign is written otherwise.
+    // `>` is escaped in attribute values, so the first occurrence closes the tag.
     let head = row.split('>').next().unwrap_or_default();
     let name = head.trim_start_matches('<').split(' ').next().unwrap_or_default();
     format!("{head} data-same=\"{count}\"></{name}>")

@@ -1,4 +1,4 @@
-//! What has happened lately, as the objects tell it: the last step of each task, node and service.
+//! Recent events, derived from the last state change of each task, node and service.
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::service_status::pending_reason;
 use crate::cluster::task_style::TaskStyle;
 
-/// Events that are shown.
+/// Maximum number of events to display.
 const MAX_EVENTS: usize = 200;
 
 struct Event {
@@ -61,13 +61,13 @@ fn node_event(node: &Node) -> Option<Event> {
     let timestamp = node.status.as_ref()?.since?;
     let (status, style) = match node.is_ready() {
         true => ("is ready", TaskStyle::Running),
-        false => ("does not answer", TaskStyle::Failed),
+        false => ("is unreachable", TaskStyle::Failed),
     };
     let text = html! { "node " a href={ "/node/" (node.id) } { (node.hostname()) } " " (status) };
     Some(Event { timestamp, style, id: format!("e-{}", node.id), text })
 }
 
-/// When it was made, and its last update.
+/// Returns events for the creation and the last update of a service.
 fn service_events(service: &Service) -> Vec<Event> {
     let name = service.spec_name();
     let describe = |action: &str, reason: &str| {
@@ -83,15 +83,15 @@ fn service_events(service: &Service) -> Vec<Event> {
             timestamp,
             style: TaskStyle::Finished,
             id,
-            text: describe("was made", ""),
+            text: describe("was created", ""),
         });
     }
     if let Some(status) = &service.update_status
         && let Some(timestamp) = status.completed_at.or(status.started_at)
     {
         let (action, style) = match (service.is_update_paused(), service.is_updating()) {
-            (true, _) => ("stopped in the middle of an update", TaskStyle::Failed),
-            (false, true) => ("is being updated", TaskStyle::Starting),
+            (true, _) => ("has a paused update", TaskStyle::Failed),
+            (false, true) => ("is updating", TaskStyle::Starting),
             (false, false) => ("was updated", TaskStyle::Running),
         };
         let id = format!("e-{}-update", service.id);

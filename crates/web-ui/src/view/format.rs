@@ -1,4 +1,4 @@
-//! Small pieces of text that pages have in common: times, sizes, tasks as blocks.
+//! Formatting helpers for times, sizes and task blocks.
 
 use std::time::SystemTime;
 
@@ -12,19 +12,19 @@ use crate::cluster::Cluster;
 use crate::cluster::task_style::TaskStyle;
 
 const NANOS_PER_SEC: i64 = 1_000_000_000;
-/// Between this and [`AFTER`] stands a time that has no words yet.
+/// Opening markup of an empty `<time>` element, which [`TIME_SUFFIX`] closes.
 const TIME_PREFIX: &str = "<time datetime=\"";
 const TIME_SUFFIX: &str = "\"></time>";
 
-/// How long ago something was, or how soon it is. What is written here has no words yet, as they change while nothing else does:
-/// [`tell_times`] and the page's script fill them in.
+/// Renders an empty `<time>` element. The relative time changes independently of cluster state, so [`fill_times`] and
+/// the browser script insert it later.
 pub fn time(at: Option<&Timestamp>) -> Markup {
     let truncated = at.map(|at| Timestamp { nanos: 0, ..*at });
     let text = rfc3339(truncated.as_ref()).replace(".000000000", "");
     PreEscaped(if text.is_empty() { text } else { format!("{TIME_PREFIX}{text}{TIME_SUFFIX}") })
 }
 
-/// Fills in all times of a page as seen at `now`.
+/// Inserts the time relative to `now` into every empty `<time>` element.
 pub fn fill_times(html: &str, now: SystemTime) -> String {
     let mut output = String::with_capacity(html.len() + html.len() / 16);
     let mut rest = html;
@@ -40,7 +40,7 @@ pub fn fill_times(html: &str, now: SystemTime) -> String {
     output + rest
 }
 
-/// Seconds in the shortest words. The page's script has the same ones.
+/// Formats an age in seconds using a single unit. Must match the browser script.
 fn format_age(seconds: i64) -> String {
     let text = match seconds.unsigned_abs() {
         s @ 0..60 => format!("{s} s"),
@@ -51,7 +51,7 @@ fn format_age(seconds: i64) -> String {
     if seconds < 0 { format!("in {text}") } else { text }
 }
 
-/// A task as a block: its colour and shape are its look. `label` is what it is called where it stands.
+/// Renders a task as a block with the text `label`. Color and shape indicate the task's state.
 pub fn block(cluster: &Cluster, task: &Task, label: &str, body: Markup) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);
@@ -67,19 +67,19 @@ pub fn block(cluster: &Cluster, task: &Task, label: &str, body: Markup) -> Marku
     }
 }
 
-/// Bytes in three digits: `1.2 GB`.
+/// Formats a byte count with three significant digits, such as `1.2 GB`.
 pub fn size(bytes: u64) -> String {
     let text = swarm_api::size::format_decimal(bytes);
     let unit = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     format!("{} {}", &text[..unit], &text[unit..])
 }
 
-/// A share in whole percent; none of nothing.
+/// Returns `part` as an integer percentage of `total`, or `None` if `total` is zero.
 pub fn percent(part: u64, total: u64) -> Option<u64> {
     (total > 0).then(|| (u128::from(part) * 100 / u128::from(total)) as u64)
 }
 
-/// `1 task`, `2 tasks`.
+/// Formats a count with a pluralized noun: `1 task`, `2 tasks`.
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }

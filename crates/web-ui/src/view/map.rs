@@ -1,4 +1,4 @@
-//! The map: nodes with their tasks as blocks.
+//! Cluster map, which shows each node with its tasks as blocks.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,13 +14,13 @@ use crate::cluster::Cluster;
 use crate::cluster::service_status::ServiceStatus;
 use crate::cluster::task_style::{TaskStyle, is_on_map};
 
-/// Up to so many tasks on each of so many nodes, each task has a line for its name and image.
+/// Maximum tasks per node and maximum nodes for the layout that shows each task's name and image.
 const DETAILED_LIMITS: (usize, usize) = (16, 6);
-/// Percent in use from which on a node is marked, also where there is no room for more.
+/// Usage percentage at which a node is highlighted, even in layouts that otherwise hide usage.
 const HIGH_USAGE_PERCENT: u64 = 85;
-/// Services in trouble that are told at once: the map is to stay in sight.
+/// Maximum number of degraded services listed initially, so that the map remains visible.
 const MAX_PROBLEMS: usize = 6;
-/// Up to so many tasks in all, blocks have room for their names. More are squares.
+/// Maximum total number of tasks for labeled blocks. Larger clusters use plain squares.
 const MAX_LABELED_TASKS: usize = 240;
 
 pub fn render(cluster: &Cluster) -> PageContent {
@@ -42,7 +42,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     let unassigned = by_node.get("").map_or(&[][..], Vec::as_slice);
     if !unassigned.is_empty() {
         let blocks = blocks(cluster, unassigned, density);
-        let body = html! { h2 { "No node yet" } div.tasks { @for block in &blocks { (block) } } };
+        let body = html! { h2 { "Unassigned" } div.tasks { @for block in &blocks { (block) } } };
         content.add_list("n-none", html! { section.node #n-none { (body) } }, &blocks);
     }
     for node in cluster.sorted_nodes() {
@@ -53,7 +53,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     content
 }
 
-/// Tasks of a service stand together, wherever they are.
+/// Orders tasks by service, so that a service's tasks are adjacent on every node.
 fn compare_tasks(a: &Task, b: &Task) -> std::cmp::Ordering {
     natural_cmp(a.service_name(), b.service_name())
         .then_with(|| (a.slot, &a.id).cmp(&(b.slot, &b.id)))
@@ -78,7 +78,7 @@ fn blocks(cluster: &Cluster, tasks: &[&Task], density: &str) -> Vec<Markup> {
 fn task_block(cluster: &Cluster, task: &Task, density: &str) -> Markup {
     let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
     let image = task.container().filter(|_| density == "roomy").map(|c| without_digest(&c.image));
-    // Where it is from matters less than what it is.
+    // Omit the registry and namespace to save space.
     let image = image.as_ref().and_then(|image| image.rsplit('/').next());
     block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
 }
@@ -94,18 +94,20 @@ fn node_column(cluster: &Cluster, node: &Node, blocks: &[Markup]) -> Markup {
     }
 }
 
-/// What a node is among the managers; nothing for a worker.
+/// Renders a node's manager status. Empty for workers.
 pub fn role_badge(node: &Node) -> Markup {
     let label = match &node.manager_status {
         None => return html! {},
         Some(status) if status.leader => "leader",
-        Some(status) if status.reachability() == Reachability::Unreachable => "manager, silent",
+        Some(status) if status.reachability() == Reachability::Unreachable => {
+            "manager, unreachable"
+        }
         Some(_) => "manager",
     };
     html! { " " small { (label) } }
 }
 
-/// What is to say of a node that is not as it should be.
+/// Renders warnings about a node's state, availability and disk space.
 pub fn state_badges(node: &Node) -> Markup {
     let status = node.status.clone().unwrap_or_default();
     let disk = status.disk.map(|disk| disk.available).unwrap_or_default();
@@ -123,7 +125,7 @@ pub fn state_badges(node: &Node) -> Markup {
     }
 }
 
-/// Processor and memory in use, where the managers tell it.
+/// Renders CPU, memory and disk usage, if the managers report it.
 pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
     let resources =
         node.description.as_ref().and_then(|description| description.resources.as_ref());
@@ -145,7 +147,7 @@ pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
     }
 }
 
-/// How many tasks have each look, which also explains the looks.
+/// Renders the number of tasks per style, which also serves as the legend.
 fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
     let mut styles: BTreeMap<TaskStyle, usize> = BTreeMap::from([(TaskStyle::Running, 0)]);
     for task in by_node.values().flatten() {
@@ -166,7 +168,7 @@ fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
     }
 }
 
-/// Services that are not as they should be, and why: first those that something keeps from running.
+/// Renders degraded and updating services with their errors. Blocked services are listed first.
 fn problems(cluster: &Cluster) -> Markup {
     let groups = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();
@@ -193,7 +195,7 @@ fn problems(cluster: &Cluster) -> Markup {
     }
 }
 
-/// A line about a service, and whether something keeps it from running: otherwise it is on its way.
+/// Returns whether the service is blocked rather than converging, and its list item.
 fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
     let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors());
     let is_blocked = !errors.is_empty() || status.service.is_update_paused();
@@ -204,7 +206,7 @@ fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
             @if let Some(update) = status.update_summary() { " " span.odd { (update) } }
             @for error in errors {
                 " " span.message { (error.message) }
-                @if error.retry_at.is_some() { ", again " (time(error.retry_at.as_ref())) }
+                @if error.retry_at.is_some() { ", retry " (time(error.retry_at.as_ref())) }
             }
         }
     };

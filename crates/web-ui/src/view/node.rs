@@ -1,4 +1,4 @@
-//! One node: what it is, what it uses, and its tasks.
+//! Node page: details, resource usage and tasks.
 
 use std::cmp::Reverse;
 
@@ -16,7 +16,7 @@ const NANOS_PER_CPU: i64 = 1_000_000_000;
 
 pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(node) = cluster.nodes.get(id) else {
-        let text = "This node is no part of the cluster any more.";
+        let text = "This node is no longer part of the cluster.";
         return PageContent::new("of-node")
             .with("gone", html! { div.empty #gone { p { (text) } } });
     };
@@ -46,7 +46,7 @@ fn details(node: &Node) -> Markup {
     let address = node.status.as_ref().map_or("", |status| &status.addr);
     let labels = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).map(|a| &a.labels);
     let role_label = match &node.manager_status {
-        Some(status) if status.leader => "leader of the managers",
+        Some(status) if status.leader => "manager (leader)",
         _ => role(node.role()),
     };
     html! {

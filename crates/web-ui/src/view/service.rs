@@ -1,4 +1,4 @@
-//! One service: its tasks, what may be done with it. Its versions and its settings are panels.
+//! Service page: tasks and actions. Revisions and settings are separate panels.
 
 use maud::{Markup, html};
 use swarm_api::Service;
@@ -15,7 +15,7 @@ pub fn render(cluster: &Cluster, name: &str) -> PageContent {
     let Some(service) = cluster.service(name) else {
         let not_found = html! {
             div.empty #not_found {
-                p { "There is no service " b { (name) } ". It may have been removed." }
+                p { "Service " b { (name) } " was not found. It may have been removed." }
             }
         };
         return PageContent::new("of-service").with("gone", not_found);
@@ -26,7 +26,8 @@ pub fn render(cluster: &Cluster, name: &str) -> PageContent {
     let head = html! {
         div.head #head {
             p.line {
-                b.num { (replica_count(&status)) } " " (placement_summary(cluster, &status)) (status_badges(&status))
+                b.num { (replica_count(&status)) }
+                    " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
             (details(service))
             (actions(service))
@@ -48,12 +49,12 @@ fn details(service: &Service) -> Markup {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
             @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
-            div { dt { "Made" } dd { (time(created.as_ref())) " ago" } }
+            div { dt { "Created" } dd { (time(created.as_ref())) " ago" } }
         }
     }
 }
 
-/// Buttons that ask before they act. Whoever may not is told so by the managers.
+/// Renders action buttons, which prompt for confirmation. The managers enforce authorization.
 fn actions(service: &Service) -> Markup {
     let name = service.spec_name();
     let has_previous = service.previous_spec.is_some();

@@ -1,4 +1,4 @@
-//! All services, by their stacks.
+//! Service list, grouped by stack.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::cluster::service_status::ServiceStatus;
 use crate::cluster::task_style::is_on_map;
 
-/// More tasks of a service than these are told by their number alone.
+/// Maximum number of task blocks per service. Larger services show only the task count.
 const MAX_BLOCKS: usize = 24;
 
 pub fn render(cluster: &Cluster) -> PageContent {
@@ -23,7 +23,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     let stacks = cluster.stacks();
     if stacks.is_empty() {
         let hint = "swarmctl service create --name web --publish 80:80 nginx";
-        let text = "No service runs here yet. Deploy a stack, or make one:";
+        let text = "No services yet. Deploy a stack or create a service:";
         content.add("none", html! { div.empty #none { p { (text) } pre { (hint) } } });
     }
     for (name, services) in stacks {
@@ -44,8 +44,8 @@ pub fn render(cluster: &Cluster) -> PageContent {
                 }
                 table {
                     thead { tr {
-                        th { "Service" } th.num { "Runs" } th { "Tasks" }
-                        th { "Image" } th { "Ports" } th { "Changed" }
+                        th { "Service" } th.num { "Replicas" } th { "Tasks" }
+                        th { "Image" } th { "Ports" } th { "Updated" }
                     } }
                     tbody { @for row in &rows { (row) } }
                 }
@@ -82,12 +82,12 @@ fn row(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
     }
 }
 
-/// `3 of 3`, and what a job has done.
+/// Renders running/desired replicas, or completed/total tasks for a job.
 pub fn replica_count(status: &ServiceStatus<'_>) -> Markup {
     let counts = &status.counts;
     html! {
         @if status.service.is_job() {
-            (counts.completed) "/" (counts.total_completions) " done"
+            (counts.completed) "/" (counts.total_completions) " completed"
         } @else {
             span.bad[!status.is_converged()] { (counts.running) "/" (counts.desired) }
         }
@@ -105,7 +105,7 @@ fn task_blocks(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
     }
 }
 
-/// What is to say of a service that is not at rest.
+/// Renders a service's update state, scale-to-zero marker and task errors.
 pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
     let is_idle = status.service.mode() == Mode::Replicated(Default::default());
     html! {
@@ -113,12 +113,12 @@ pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
         @if is_idle { " " span.soft { "scaled to 0" } }
         @for error in status.errors() {
             " " span.message { (error.message) }
-            @if let Some(at) = error.retry_at { span.soft { ", again " (time(Some(&at))) } }
+            @if let Some(at) = error.retry_at { span.soft { ", retry " (time(Some(&at))) } }
         }
     }
 }
 
-/// How a service places its tasks, in words.
+/// Describes the service mode and the number of nodes that run its tasks.
 pub fn placement_summary(cluster: &Cluster, status: &ServiceStatus<'_>) -> String {
     let visible = status.tasks.iter().filter(|task| is_on_map(task));
     let nodes: BTreeSet<&str> = visible.map(|task| task.node_id.as_str()).collect();

@@ -1,4 +1,4 @@
-//! Tasks: a table of several, and one as a page.
+//! Task table and task page.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use crate::cluster::Cluster;
 use crate::cluster::service_status::{is_delayed, pending_reason};
 use crate::cluster::task_style::TaskStyle;
 
-/// Ended tasks that a table shows.
+/// Maximum number of previous tasks in a table.
 const MAX_HISTORY: usize = 50;
 
-/// What a table says of each task.
+/// Column of a task table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Column {
     Name,
@@ -58,20 +58,20 @@ impl Column {
     }
 }
 
-/// The state of a task in a word, with why it does not run.
+/// Renders a task's state and, if the task is not running, the reason.
 fn task_state(cluster: &Cluster, task: &Task) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id));
     let reason = pending_reason(task);
     html! {
         i.t.(style.as_str()) {} " "
-        @if style == TaskStyle::Unknown { "Unknown: its node is down" }
+        @if style == TaskStyle::Unknown { "Unknown: node is down" }
         @else { (capitalize(state(task.state()))) }
         @if !reason.is_empty() { " " span.why { (reason) } }
-        @if is_delayed(task) { span.soft { ", again " (time(task.start_after.as_ref())) } }
+        @if is_delayed(task) { span.soft { ", retry " (time(task.start_after.as_ref())) } }
     }
 }
 
-/// A table of `tasks`, which are ordered from the newest. Those in whose place others are by now are behind a line that opens.
+/// Renders a table of `tasks`, which must be sorted newest first. Replaced tasks are listed in a collapsed section.
 pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]) -> Markup {
     let mut names = BTreeSet::new();
     let (mut current, history): (Vec<&Task>, Vec<&Task>) =
@@ -93,10 +93,10 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
     html! {
         section.tasks #tasks {
             h2 { (title) }
-            @if current.is_empty() { p.soft { "None." } } @else { (rows(&current)) }
+            @if current.is_empty() { p.soft { "No tasks." } } @else { (rows(&current)) }
             @if !history.is_empty() {
                 details #history {
-                    summary { "Earlier ones (" (history.len()) ")" }
+                    summary { "Task history (" (history.len()) ")" }
                     (rows(&history[..history.len().min(MAX_HISTORY)]))
                 }
             }
@@ -106,7 +106,8 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
 
 pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(task) = cluster.tasks.get(id) else {
-        let text = "This task is gone: a service keeps its last few only.";
+        let text =
+            "This task no longer exists. Only the most recent tasks of a service are retained.";
         return PageContent::new("of-task")
             .with("gone", html! { div.empty #gone { p { (text) } } });
     };

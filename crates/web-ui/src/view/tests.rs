@@ -6,7 +6,7 @@ use super::*;
 
 const XSS_PAYLOAD: &str = "<script>alert(1)</script>\" onload=\"x";
 
-/// A cluster where everything that somebody else names is a script.
+/// Returns a cluster in which every user-controlled string is an XSS payload.
 fn cluster() -> Cluster {
     let annotations = Some(Annotations { name: XSS_PAYLOAD.into(), ..Annotations::default() });
     let spec = ServiceSpec { annotations: annotations.clone(), ..ServiceSpec::default() };
@@ -62,7 +62,7 @@ fn renders_deterministic_fragments_with_ids() {
             let head = fragment.html.split('>').next().unwrap();
             assert!(
                 head.contains(&format!("id=\"{}\"", fragment.id)),
-                "{head} is not {}",
+                "{head} should have ID {}",
                 fragment.id
             );
         }

@@ -1,4 +1,4 @@
-//! `swarmd-wireguard`: the process for the encrypted networks of a node. `swarmd` starts it.
+//! `swarmd-wireguard` forwards the traffic of a node's encrypted networks. It is started by `swarmd`.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -19,22 +19,22 @@ fn main() -> ExitCode {
     let log = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(level))
         .with_writer(std::io::stderr)
-        // Otherwise a line that cannot be written to a full disk would cause a panic.
+        // Otherwise, failing to write a log line to a full disk would panic.
         .log_internal_errors(false);
     match format {
         "json" => log.json().init(),
         _ => log.with_ansi(false).init(),
     }
-    // This fails only if the process leads a session already.
+    // This fails only if the process is already a session leader.
     let _ = nix::unistd::setsid();
     // A core dump would contain keys.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
-        tracing::warn!(%error, "could not disable core dumps, which contain keys");
+        tracing::warn!(%error, "failed to disable core dumps, which may expose keys");
     }
     match swarm_wireguard::process::run(Path::new(dir)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(%error, "swarmd-wireguard has failed");
+            tracing::error!(%error, "swarmd-wireguard failed");
             ExitCode::FAILURE
         }
     }

@@ -1,26 +1,26 @@
-//! The internet checksum (RFC 1071), fast enough for every byte of a network.
+//! Internet checksum (RFC 1071), optimized for bulk traffic.
 
 use std::net::IpAddr;
 
-/// A checksum of which only the sum of the pseudo header was computed. The receiver computes the rest if it is needed. Nodes do
-/// not need it, as WireGuard authenticates every byte.
+/// Location of a checksum that covers only the pseudo-header. The receiver completes it if necessary. This is not needed
+/// between nodes, because WireGuard authenticates every byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialChecksum {
-    /// Offset of the transport header, where the sum begins.
+    /// Offset of the transport header, at which checksumming starts.
     pub start: u16,
-    /// Offset of the checksum in that header.
+    /// Offset of the checksum field within the transport header.
     pub offset: u16,
 }
 
-/// A sum in progress, of 16-bit words as they lie in memory.
+/// Running sum of 16-bit words in native byte order.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum(u64);
 
 impl Sum {
-    /// The sum over these bytes too. All but the last slice of a sum must have an even length.
+    /// Adds `bytes` to the sum. Every slice except the last must have an even length.
     pub fn add_bytes(mut self, bytes: &[u8]) -> Self {
         let (blocks, rest) = bytes.as_chunks::<32>();
-        // Most sums are over a header, which is shorter than a block.
+        // Most inputs are headers, which are shorter than a block.
         if !blocks.is_empty() {
             self.0 += sum_blocks(blocks);
         }
@@ -38,13 +38,13 @@ impl Sum {
         self
     }
 
-    /// Adds a number in network order.
+    /// Adds a 16-bit value in network byte order.
     pub fn add_u16(mut self, value: u16) -> Self {
         self.0 += u64::from(value.to_be());
         self
     }
 
-    /// The pseudo header of TCP and UDP: addresses, protocol and length of header and payload.
+    /// Returns the sum of the TCP or UDP pseudo-header. `length` includes the transport header and payload.
     pub fn pseudo(source: IpAddr, target: IpAddr, protocol: u8, length: usize) -> Self {
         let sum = match (source, target) {
             (IpAddr::V4(a), IpAddr::V4(b)) => {
@@ -55,12 +55,12 @@ impl Sum {
             }
             _ => Self::default(),
         };
-        // The length of a superframe may need more than 16 bits.
+        // A superframe's length may exceed 16 bits.
         let (high, low) = ((length >> 16) as u16, length as u16);
         sum.add_u16(u16::from(protocol)).add_u16(high).add_u16(low)
     }
 
-    /// The folded sum in network order, as the kernel expects it in the place of a partial checksum.
+    /// Returns the folded sum in network byte order, as the kernel expects for a partial checksum.
     pub fn partial(self) -> [u8; 2] {
         let mut sum = self.0;
         while sum >> 16 != 0 {
@@ -69,18 +69,18 @@ impl Sum {
         (sum as u16).to_ne_bytes()
     }
 
-    /// The checksum in network order.
+    /// Returns the final checksum in network byte order.
     pub fn finish(self) -> [u8; 2] {
         (!u16::from_ne_bytes(self.partial())).to_ne_bytes()
     }
 
-    /// Whether the summed bytes include their right checksum.
+    /// Returns whether the summed bytes contain a valid checksum.
     pub fn is_valid(self) -> bool {
         self.partial() == [0xff, 0xff]
     }
 }
 
-/// Sums many bytes in parallel lanes, for which the compiler uses vector instructions.
+/// Sums blocks in independent lanes so that the compiler can vectorize the loop.
 fn sum_blocks(blocks: &[[u8; 32]]) -> u64 {
     let mut lanes = [0u64; 8];
     for block in blocks {

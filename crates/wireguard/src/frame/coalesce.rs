@@ -1,24 +1,25 @@
-//! Merges consecutive TCP segments into superframes, which the kernel handles at once. It merges only what the kernel would
-//! split into the same segments again: existing checksums are verified, and a shorter segment is the last one of its
-//! superframe. The order of each flow is kept.
+//! Coalesces consecutive TCP segments into superframes that the kernel processes as a unit. Segments are merged only if
+//! the kernel would split the result into the same segments: existing checksums are verified, and a short segment
+//! terminates its superframe. Ordering within each flow is preserved.
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{ETHERNET, IPV6, Segment, TCP, addresses, field, put, read_u16};
 use crate::frame::virtio_net::{DATA_VALID, Gso, Header, NEEDS_CSUM};
 
-/// Number of flows that are merged at a time. A segment of another one completes the oldest superframe.
+/// Maximum number of flows coalesced concurrently. A segment from an additional flow flushes the oldest superframe.
 const MAX_FLOWS: usize = 8;
-/// Most segments of one superframe. They are written with their headers in one call, which takes 1,024 parts (`IOV_MAX`).
+/// Maximum number of segments per superframe. The segments and headers are written in one call, which is limited to
+/// 1,024 buffers (`IOV_MAX`).
 const MAX_SEGMENTS: usize = 1000;
-/// Size of the largest packet of IPv4, and of the largest payload of IPv6.
+/// Maximum IPv4 packet size and IPv6 payload size, in bytes.
 const MAX_PACKET_SIZE: usize = 65_535;
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
 /// Offset of the checksum in a TCP header.
 const CHECKSUM_OFFSET: usize = 16;
 
-/// Incomplete superframes. They refer to the frames, which are not copied. The function `out` gets the header and the parts of
-/// each complete superframe.
+/// Pending superframes, which borrow their frames without copying. The `out` callback receives the header and parts of
+/// each completed superframe.
 #[derive(Debug, Default)]
 pub struct Coalescer<'a>(Vec<Pending<'a>>);
 
@@ -27,21 +28,21 @@ struct Pending<'a> {
     /// The first frame.
     first: &'a [u8],
     segment: Segment,
-    /// Its payload and that of those that follow.
+    /// Payloads of all segments, including the first.
     payloads: Vec<&'a [u8]>,
-    /// Bytes of the superframe so far.
+    /// Current length of the superframe in bytes.
     length: usize,
     next_sequence: u32,
-    /// The checksum that the first segment lacks.
+    /// Partial checksum of the first segment, if any.
     partial_checksum: Option<PartialChecksum>,
-    /// Whether the last segment has the flag PSH: nothing may follow it.
+    /// Whether the last segment has PSH set, which terminates the superframe.
     pushed: bool,
-    /// Whether the last segment is shorter than the first: nothing may follow it.
+    /// Whether the last segment is shorter than the first, which terminates the superframe.
     short: bool,
 }
 
 impl<'a> Coalescer<'a> {
-    /// Adds a frame. One that cannot be merged is passed on at once, after the earlier ones of its flow.
+    /// Adds a frame. A frame that cannot be merged is emitted immediately, after any pending frames of its flow.
     pub fn push(
         &mut self,
         (frame, partial_checksum): (&'a [u8], Option<PartialChecksum>),
@@ -71,7 +72,7 @@ impl<'a> Coalescer<'a> {
         self.0.push(Pending::new(frame, segment, partial_checksum));
     }
 
-    /// Passes all superframes on.
+    /// Emits all pending superframes.
     pub fn flush(self, out: &mut impl FnMut(&Header, &[&[u8]])) {
         self.0.into_iter().for_each(|pending| pending.emit(out));
     }
@@ -92,12 +93,12 @@ impl<'a> Pending<'a> {
         }
     }
 
-    /// Bytes of payload of each segment but the last.
+    /// Returns the payload size of every segment except the last, in bytes.
     fn size(&self) -> usize {
         self.first.len() - self.segment.payload
     }
 
-    /// Whether addresses and ports are the same.
+    /// Returns whether the addresses and ports match.
     fn is_same_flow(&self, frame: &[u8], segment: &Segment) -> bool {
         segment.v6 == self.segment.v6
             && if segment.v6 {
@@ -107,14 +108,14 @@ impl<'a> Pending<'a> {
             }
     }
 
-    /// Whether the segment comes next, and differs only in fields that splitting a superframe computes.
+    /// Returns whether `segment` is next in sequence and differs only in fields that segmentation recomputes.
     fn accepts(&self, frame: &[u8], segment: &Segment) -> bool {
         let (first, transport) = (self.first, segment.transport);
         let size = segment.end - segment.payload;
         let ip_matches = if segment.v6 {
             bytes_equal::<4>(first, frame, ETHERNET) && bytes_equal::<2>(first, frame, ETHERNET + 6)
         } else {
-            // The version, the type of service, the fragment bits and the time to live.
+            // Compare the version, type of service, fragment bits and TTL.
             bytes_equal::<2>(first, frame, ETHERNET) && bytes_equal::<4>(first, frame, ETHERNET + 6)
         };
         let options = transport + 18..segment.payload;
@@ -127,7 +128,7 @@ impl<'a> Pending<'a> {
             && sequence(frame, segment) == self.next_sequence
             && bytes_equal::<ETHERNET>(first, frame, 0)
             && ip_matches
-            // The acknowledgement, the header length, the window and the options.
+            // Compare the acknowledgment number, header length, window and options.
             && bytes_equal::<5>(first, frame, transport + 8)
             && bytes_equal::<2>(first, frame, transport + 14)
             && first[options.clone()] == frame[options]
@@ -154,7 +155,7 @@ impl<'a> Pending<'a> {
         out(&header, &parts);
     }
 
-    /// The headers of the superframe.
+    /// Builds the virtio and packet headers of the superframe.
     fn superframe_headers(&self) -> (Header, Vec<u8>) {
         let Segment { v6, transport, payload, .. } = self.segment;
         let (mut headers, length) = (self.first[..payload].to_vec(), self.length - ETHERNET);
@@ -185,12 +186,12 @@ impl<'a> Pending<'a> {
     }
 }
 
-/// Has the kernel compute the checksum, if it is ever needed.
+/// Returns a header that defers checksum computation to the kernel.
 fn needs_csum_header(PartialChecksum { start, offset }: PartialChecksum) -> Header {
     Header { flags: NEEDS_CSUM, csum_start: start, csum_offset: offset, ..Header::default() }
 }
 
-/// Whether the segment has payload, no flags but ACK and PSH, and right checksums or partial ones.
+/// Returns whether the segment has a payload, no flags other than ACK and PSH, and valid or partial checksums.
 fn is_mergeable(
     frame: &[u8],
     segment: &Segment,
@@ -211,7 +212,7 @@ fn is_mergeable(
     plain && segment.end > segment.payload && is_ip_valid && is_checksum_valid()
 }
 
-/// Whether both have the same `N` bytes at this offset. The compiler makes a simple comparison of a constant number.
+/// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to a direct comparison.
 fn bytes_equal<const N: usize>(left: &[u8], right: &[u8], offset: usize) -> bool {
     field::<N>(left, offset) == field::<N>(right, offset)
 }

@@ -1,50 +1,50 @@
-//! Reads fields of Ethernet frames. Offsets outside of the frame are no error. Pure.
+//! Bounds-checked accessors for Ethernet frame fields.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Bytes of an Ethernet header.
+/// Ethernet header length in bytes.
 pub const ETHERNET: usize = 14;
-/// Bytes of an IPv6 header.
+/// IPv6 header length in bytes.
 pub const IPV6: usize = 40;
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
-/// Bytes of a UDP header.
+/// UDP header length in bytes.
 pub const UDP_HEADER: usize = 8;
 
 const IPV4_TYPE: [u8; 2] = [0x08, 0x00];
 const IPV6_TYPE: [u8; 2] = [0x86, 0xdd];
 const ARP_TYPE: [u8; 2] = [0x08, 0x06];
-/// Size of the smallest header of IPv4, and of TCP.
+/// Minimum IPv4 and TCP header length in bytes.
 const MIN_HEADER_LEN: usize = 20;
-/// Offset of the sender's address in a frame with an ARP message.
+/// Offset of the sender IP address in an ARP frame.
 const ARP_SENDER_OFFSET: usize = ETHERNET + 14;
 
-/// A hardware address.
+/// A MAC address.
 pub type Mac = [u8; 6];
 
-/// The bytes `at..at + N` of the frame.
+/// Returns the `N` bytes at `offset`, or `None` if they are out of bounds.
 pub fn field<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
     frame.get(offset..offset.checked_add(N)?)?.try_into().ok()
 }
 
-/// A 16-bit number in network order; 0 outside of the frame.
+/// Reads a big-endian `u16`. Returns 0 if it is out of bounds.
 pub fn read_u16(frame: &[u8], offset: usize) -> u16 {
     field(frame, offset).map_or(0, u16::from_be_bytes)
 }
 
-/// Writes bytes at an offset, which must be inside of the frame.
+/// Writes `bytes` at `offset`. Has no effect if the range is out of bounds.
 pub fn put(frame: &mut [u8], offset: usize, bytes: &[u8]) {
     if let Some(target) = frame.get_mut(offset..offset + bytes.len()) {
         target.copy_from_slice(bytes);
     }
 }
 
-/// The destination and the source address of an Ethernet frame.
+/// Returns the destination and source MAC addresses.
 pub fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
     Some((field(frame, 0)?, field(frame, 6)?))
 }
 
-/// The source and the destination address of the packet in a frame; none if it is no IP packet.
+/// Returns the source and destination IP addresses, or `None` if the frame does not contain an IP packet.
 pub fn addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match field(frame, 12)? {
         IPV4_TYPE => {
@@ -59,7 +59,7 @@ pub fn addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
     }
 }
 
-/// The IP address that the sender of a frame claims to have: the source of the packet, or the sender of an ARP message.
+/// Returns the sender's claimed IP address: the packet source, or the sender address of an ARP message.
 pub fn source_ip(frame: &[u8]) -> Option<IpAddr> {
     match field(frame, 12)? {
         ARP_TYPE => field::<4>(frame, ARP_SENDER_OFFSET).map(Ipv4Addr::from).map(IpAddr::V4),
@@ -67,21 +67,22 @@ pub fn source_ip(frame: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Offsets of a TCP segment in a frame.
+/// Offsets of a TCP segment within a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Whether it is over IPv6.
+    /// Whether the packet is IPv6.
     pub v6: bool,
-    /// Where the TCP header begins.
+    /// Offset of the TCP header.
     pub transport: usize,
-    /// Where the payload begins.
+    /// Offset of the payload.
     pub payload: usize,
-    /// Where the payload ends: short frames are padded.
+    /// End offset of the payload. Short frames have padding after it.
     pub end: usize,
 }
 
 impl Segment {
-    /// None for other packets than TCP, for fragments, and for packets with IPv4 options or IPv6 extension headers.
+    /// Parses a TCP frame. Returns `None` for other protocols, fragments, and packets with IPv4 options or IPv6
+    /// extension headers.
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let (v6, transport, end) = match field(frame, 12)? {
             IPV4_TYPE => {

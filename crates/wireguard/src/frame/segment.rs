@@ -1,5 +1,5 @@
-//! Splits a superframe of the kernel into frames that fit the MTU. Each has its own length, identification, sequence number and
-//! flags, as if it had been sent alone. Checksums of TCP and UDP are left to the receiver if the VXLAN header can say so.
+//! Splits a GSO superframe into MTU-sized frames. Each frame gets its own length, IP ID, sequence number and flags. TCP
+//! and UDP checksums are offloaded to the receiver if the VXLAN header can encode their location.
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
@@ -8,51 +8,51 @@ use crate::frame::ethernet::{
 use crate::frame::virtio_net::{Gso, Header, NEEDS_CSUM};
 use crate::frame::vxlan;
 
-/// The TCP flags FIN and PSH, which only the last segment has.
+/// TCP flags FIN and PSH, which are set only on the last segment.
 const LAST_ONLY: u8 = 0x01 | 0x08;
-/// The TCP flag CWR, which only the first segment has.
+/// TCP flag CWR, which is set only on the first segment.
 const FIRST_ONLY: u8 = 0x80;
 /// Offset of the checksum in a TCP header.
 const TCP_CHECKSUM: usize = 16;
 /// Offset of the checksum in a UDP header.
 const UDP_CHECKSUM: usize = 6;
 
-/// Splits a frame in place: the headers of each segment are written over the end of the segment before, which is encrypted by
-/// then.
+/// Segments a frame in place. Each segment's headers overwrite the tail of the previous segment, which has already been
+/// encrypted.
 #[derive(Debug)]
 pub struct Segmenter<'a> {
-    /// The headroom, and then the frame.
+    /// Headroom followed by the frame.
     bytes: &'a mut [u8],
     headroom: usize,
     headers: Headers,
     next: usize,
 }
 
-/// The headers of the segments.
+/// Template for the segment headers.
 #[derive(Debug)]
 struct Headers {
-    /// The headers of the superframe. Empty if the frame is not split.
+    /// Headers of the superframe, or empty if the frame is not segmented.
     bytes: Vec<u8>,
     header: Header,
     transport: usize,
-    /// Bytes of payload of each segment but the last.
+    /// Payload size of every segment except the last, in bytes.
     size: usize,
     count: usize,
 }
 
 impl<'a> Segmenter<'a> {
-    /// The frame follows `headroom` bytes. None if its offsets are outside of it.
+    /// Creates a segmenter for the frame that follows `headroom` bytes. Returns `None` if the header offsets are out of bounds.
     pub fn new(header: Header, bytes: &'a mut [u8], headroom: usize) -> Option<Self> {
         let headers = Headers::new(header, bytes.get(headroom..)?)?;
         Some(Self { bytes, headroom, headers, next: 0 })
     }
 
-    /// Number of segments, at least one.
+    /// Returns the number of segments, which is at least one.
     pub fn count(&self) -> usize {
         self.headers.count
     }
 
-    /// Size of the largest segment.
+    /// Returns the length of the largest segment.
     pub fn max_len(&self) -> usize {
         let frame = self.bytes.len() - self.headroom;
         match self.headers.count {
@@ -61,12 +61,12 @@ impl<'a> Segmenter<'a> {
         }
     }
 
-    /// The checksum that the segments lack; none if they have it or need none.
+    /// Returns the location of the offloaded checksum, or `None` if the segments are complete.
     pub fn partial_checksum(&self) -> Option<PartialChecksum> {
         self.headers.partial_checksum()
     }
 
-    /// The next segment after its headroom. It overwrites the one before.
+    /// Returns the next segment, including its headroom. This overwrites part of the previous segment.
     pub fn next_segment(&mut self) -> Option<&mut [u8]> {
         let (index, headers) = (self.next, &self.headers);
         if index == headers.count {
@@ -119,7 +119,7 @@ impl Headers {
         is_partial.then_some(partial_checksum)
     }
 
-    /// Writes the headers of the segment with this index. Its payload is in `frame` already.
+    /// Writes the headers of segment `index`. `frame` must already contain the payload.
     fn write(&self, index: usize, frame: &mut [u8]) {
         if self.header.gso == Gso::None {
             if self.header.flags & NEEDS_CSUM != 0 && self.partial_checksum().is_none() {
@@ -180,7 +180,7 @@ impl Headers {
         put(frame, self.transport + offset, &checksum);
     }
 
-    /// Completes a checksum. The kernel has written the sum of the pseudo header in its place.
+    /// Completes a partial checksum. The checksum field initially holds the pseudo-header sum.
     fn complete_checksum(&self, frame: &mut [u8]) {
         let offset = usize::from(self.header.csum_offset);
         let sum = Sum::default().add_bytes(&frame[self.transport..]).finish();
@@ -194,7 +194,7 @@ fn is_v6(frame: &[u8]) -> bool {
     frame[12..ETHERNET] == [0x86, 0xdd]
 }
 
-/// A checksum of UDP that happens to be 0 is sent as 0xffff, because 0 means that there is none.
+/// Encodes a zero UDP checksum as 0xffff, because zero means "no checksum".
 fn wire_checksum(protocol: u8, checksum: [u8; 2]) -> [u8; 2] {
     if protocol == UDP && checksum == [0, 0] { [0xff, 0xff] } else { checksum }
 }

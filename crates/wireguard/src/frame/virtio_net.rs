@@ -1,21 +1,21 @@
-//! The header that a TAP device with offloads puts before each frame: `struct virtio_net_hdr` of
-//! the VIRTIO specification 5.1.6, in the byte order of the machine, without the number of buffers.
+//! The header that a TAP device with offloads prepends to each frame: `struct virtio_net_hdr` (VIRTIO specification,
+//! section 5.1.6) in native byte order, without `num_buffers`.
 
-/// Size of the header.
+/// Header length in bytes.
 pub const LENGTH: usize = 10;
-/// The checksum at `csum_start + csum_offset` is a partial one.
+/// The checksum at `csum_start + csum_offset` is partial.
 pub const NEEDS_CSUM: u8 = 1;
-/// The checksum was verified.
+/// The checksum has been verified.
 pub const DATA_VALID: u8 = 2;
 
 const GSO_NONE: u8 = 0;
 const GSO_TCPV4: u8 = 1;
 const GSO_TCPV6: u8 = 4;
 const GSO_UDP_L4: u8 = 5;
-/// Added to a type if the segments have flags for explicit congestion notification.
+/// Flag on the GSO type that indicates explicit congestion notification (ECN).
 const GSO_ECN: u8 = 0x80;
 
-/// The kind of a superframe.
+/// Generic segmentation offload (GSO) type of a frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Gso {
     /// A single frame.
@@ -29,23 +29,23 @@ pub enum Gso {
     Udp,
 }
 
-/// The header.
+/// A parsed `virtio_net_hdr`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     pub flags: u8,
     pub gso: Gso,
-    /// Size of all headers of the frame, as a hint.
+    /// Hint for the total length of the frame's headers.
     pub hdr_len: u16,
-    /// Bytes of payload of each segment but the last.
+    /// Payload size of every segment except the last, in bytes.
     pub gso_size: u16,
     /// Offset of the transport header.
     pub csum_start: u16,
-    /// Offset of the checksum in it.
+    /// Offset of the checksum field within the transport header.
     pub csum_offset: u16,
 }
 
 impl Header {
-    /// None for kinds that the TAP device was not told to send.
+    /// Parses a header. Returns `None` for GSO types that are not enabled on the TAP device.
     pub fn parse(bytes: &[u8; LENGTH]) -> Option<Self> {
         let [flags, kind, a, b, c, d, e, f, g, h] = *bytes;
         let gso = match kind & !GSO_ECN {

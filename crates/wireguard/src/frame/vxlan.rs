@@ -1,29 +1,29 @@
-//! VXLAN over UDP over IPv4 (RFC 7348), as a packet that WireGuard encrypts. A frame may lack its checksum: then the header
-//! says where it belongs, as Linux does it (`remcsumtx` and `remcsumrx` of ip-link(8), after draft-herbert-vxlan-rco).
+//! VXLAN over UDP and IPv4 (RFC 7348), forming the packet that WireGuard encrypts. Supports remote checksum offload as
+//! implemented by Linux (`remcsumtx` and `remcsumrx` in ip-link(8), based on draft-herbert-vxlan-rco).
 
 use std::net::Ipv4Addr;
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{UDP, field, macs, read_u16};
 
-/// Bytes before the inner frame.
+/// Length of the headers before the inner frame, in bytes.
 pub const HEADER_LEN: usize = IPV4_HEADER_LEN + 8 + 8;
 const IPV4_HEADER_LEN: usize = 20;
-/// The flags say only that there is a network identifier.
+/// VXLAN flags with only the "VNI present" bit set.
 const FLAGS: [u8; 4] = [0x08, 0, 0, 0];
-/// The flag in the second byte which says that the receiver has to compute the checksum of the frame.
+/// Flag in the second byte that requests remote checksum offload.
 const REMOTE_CHECKSUM: u8 = 0x20;
-// The byte after the identifier has half of the offset of the transport header, and whether that is a UDP header.
+// The byte after the VNI holds the transport header offset divided by two, and a flag for UDP.
 const START_MASK: u8 = 0x7f;
 const IS_UDP: u8 = 0x80;
-// Offsets of the checksum in the headers of UDP and TCP.
+// Checksum offsets in the UDP and TCP headers.
 const UDP_CHECKSUM: u16 = 6;
 const TCP_CHECKSUM: u16 = 16;
 const TTL: u8 = 64;
-/// Source ports are a hash of the flow, in the range of dynamic ports (RFC 6335).
+/// Start of the dynamic port range (RFC 6335). Source ports are a flow hash within this range.
 const SOURCE_PORT_MIN: u16 = 0xc000;
 
-/// The addresses of two nodes and the port of VXLAN.
+/// Addresses of two nodes and the VXLAN port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     pub source: Ipv4Addr,
@@ -31,18 +31,18 @@ pub struct Endpoints {
     pub port: u16,
 }
 
-/// How frames are encapsulated.
+/// Encapsulation parameters for outgoing frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encapsulation {
     pub endpoints: Endpoints,
     pub vni: u32,
-    /// The hash of the flow.
+    /// Flow hash.
     pub flow: u16,
-    /// The checksum that the frames lack; [`can_encode`] must be true for it.
+    /// Location of the offloaded checksum. Must satisfy [`can_encode`].
     pub partial_checksum: Option<PartialChecksum>,
 }
 
-/// What a packet contains.
+/// A decapsulated frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inner<'a> {
     pub vni: u32,
@@ -50,7 +50,7 @@ pub struct Inner<'a> {
     pub partial_checksum: Option<PartialChecksum>,
 }
 
-/// Whether the header can say where this checksum belongs.
+/// Returns whether the VXLAN header can encode this checksum location.
 pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
     start.is_multiple_of(2)
         && start / 2 <= u16::from(START_MASK)
@@ -58,7 +58,7 @@ pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
 }
 
 impl Encapsulation {
-    /// Writes the headers to the first [`HEADER`] bytes of `packet`. The frame follows them.
+    /// Writes the headers to the first [`HEADER_LEN`] bytes of `packet`, which are followed by the frame.
     pub fn write(&self, packet: &mut [u8]) {
         let (total, udp) = (packet.len() as u16, (packet.len() - IPV4_HEADER_LEN) as u16);
         let mut header = [0; HEADER_LEN];
@@ -72,7 +72,7 @@ impl Encapsulation {
         header[10..12].copy_from_slice(&checksum);
         header[20..22].copy_from_slice(&(self.flow | SOURCE_PORT_MIN).to_be_bytes());
         header[22..24].copy_from_slice(&self.endpoints.port.to_be_bytes());
-        // The checksum of UDP is 0, which means none: WireGuard authenticates the packet.
+        // The UDP checksum is left as 0 (disabled), because WireGuard authenticates the packet.
         header[24..26].copy_from_slice(&udp.to_be_bytes());
         header[28..32].copy_from_slice(&FLAGS);
         header[32..36].copy_from_slice(&(self.vni << 8).to_be_bytes());
@@ -85,7 +85,7 @@ impl Encapsulation {
     }
 }
 
-/// What is in a packet from `endpoints.source` to `endpoints.target`; none for any other packet.
+/// Decapsulates a packet from `endpoints.source` to `endpoints.target`. Returns `None` for any other packet.
 pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<Inner<'a>> {
     let [version, ..] = *packet else { return None };
     let fragment = read_u16(packet, 6) & 0x3fff;
@@ -95,7 +95,7 @@ pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<Inner<
         && field(packet, 12) == Some(endpoints.source.octets())
         && field(packet, 16) == Some(endpoints.target.octets())
         && read_u16(packet, 22) == endpoints.port;
-    // One flag must be set. The others are reserved and ignored.
+    // The VNI flag must be set. The reserved flags are ignored.
     let [flags, extra_flags] = field::<2>(packet, 28)?;
     if !is_expected || flags & FLAGS[0] == 0 {
         return None;
@@ -119,7 +119,7 @@ mod tests {
         Endpoints { source, target, port: 4789 }
     }
 
-    /// A packet with a frame of 60 bytes.
+    /// Returns a packet with a 60-byte frame.
     fn packet(partial_checksum: Option<PartialChecksum>) -> Vec<u8> {
         let mut packet = vec![7; HEADER_LEN + 60];
         let endpoints = endpoints();

@@ -1,4 +1,4 @@
-//! Another node: its address, and the tunnels to it.
+//! A peer's endpoint and tunnels.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use super::tunnel::Tunnel;
 use crate::counters::Counter;
 use crate::protocol;
 
-/// Another node.
+/// Another node in the mesh.
 pub struct Peer {
     pub id: String,
     /// Data-path address.
     pub address: Ipv4Addr,
     configured: SocketAddr,
-    /// The tunnel of the best key pair comes first.
+    /// Tunnels in order of key pair preference.
     pub tunnels: Vec<Arc<Tunnel>>,
     state: Arc<PeerState>,
 }
 
-/// What stays when the configuration changes.
+/// Peer state that is preserved across reconfiguration.
 struct PeerState {
-    // Written when the node sends from another address, read once per batch.
+    // Written when the peer's source address changes, and read once per batch.
     endpoint: Mutex<SocketAddr>,
     sent: Counter,
     received: Counter,
 }
 
 impl Peer {
-    /// Takes over the endpoint of `old`, unless the managers know another address now.
+    /// Creates a peer. Keeps the endpoint of `old` unless the configured address has changed.
     pub(super) fn new(
         desired: &protocol::Peer,
         tunnels: Vec<Arc<Tunnel>>,
@@ -53,27 +53,27 @@ impl Peer {
         peer
     }
 
-    /// The tunnel of these keys.
+    /// Returns the tunnel for a key pair.
     pub(super) fn tunnel(&self, pair: &protocol::KeyPair) -> Option<Arc<Tunnel>> {
         self.tunnels.iter().find(|tunnel| tunnel.has_keys(pair)).cloned()
     }
 
-    /// The tunnel to send by: the first one that has a session, or the first one if none has.
+    /// Returns the tunnel to send on: the first with an established session, or otherwise the first tunnel.
     pub fn best_tunnel(&self) -> Option<&Arc<Tunnel>> {
         self.tunnels.iter().find(|tunnel| tunnel.is_ready()).or(self.tunnels.first())
     }
 
-    /// The address and port at which the node receives, according to the managers.
+    /// Returns the endpoint configured by the managers.
     pub fn configured(&self) -> SocketAddr {
         self.configured
     }
 
-    /// The address and port to send to.
+    /// Returns the current endpoint for outgoing packets.
     pub fn endpoint(&self) -> SocketAddr {
         *self.state.endpoint.lock()
     }
 
-    /// Sets the endpoint to the source of an authentic datagram.
+    /// Sets the endpoint to the source of an authenticated datagram.
     pub fn set_endpoint(&self, from: SocketAddr) {
         *self.state.endpoint.lock() = from;
     }

@@ -1,14 +1,14 @@
-//! Two nodes whose datagrams are handed over directly.
+//! Tests with two nodes that exchange datagrams in memory.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::*;
 use crate::key::{PrivateKey, SharedKey};
 
-/// Index of the next tunnel of any node.
+/// Next tunnel index, shared by all nodes.
 static NEXT_INDEX: AtomicU32 = AtomicU32::new(1);
 
-/// A node with one peer: keys of both, the newest first.
+/// Builds a mesh with one peer. Keys are listed newest first.
 fn mesh(old: &Mesh, node: u8, local_keys: &[u8], peer_keys: &[u8]) -> Mesh {
     let key = |n: &u8| PrivateKey::new([*n; 32]);
     let pairs =
@@ -41,7 +41,7 @@ fn socket(node: u8) -> SocketAddr {
     SocketAddr::new(address(node).into(), 51820)
 }
 
-/// An IPv4 packet that says its own length.
+/// Returns an IPv4 packet with a valid length field.
 fn packet(payload: &str) -> Vec<u8> {
     let mut packet = vec![0; 20];
     packet.extend(payload.as_bytes());
@@ -56,7 +56,7 @@ fn send(mesh: &Mesh, payload: &str) -> Option<Vec<u8>> {
     tunnel.session().encrypt(&packet(payload), &mut [0; 2000]).map(<[u8]>::to_vec)
 }
 
-/// Receives a datagram. Returns the texts that arrived and the replies.
+/// Processes a datagram and returns the decrypted payloads and the replies.
 fn receive(mesh: &Mesh, from: u8, datagram: &[u8]) -> (Vec<String>, Vec<Vec<u8>>) {
     let (mut payloads, mut replies) = (vec![], vec![]);
     let Incoming::Tunnel(_, tunnel) = mesh.incoming(datagram, socket(from)) else {
@@ -77,7 +77,7 @@ fn receive(mesh: &Mesh, from: u8, datagram: &[u8]) -> (Vec<String>, Vec<Vec<u8>>
     (payloads, replies)
 }
 
-/// Exchanges datagrams until none is left. Returns the texts that arrived at either node.
+/// Exchanges datagrams until none remain. Returns the payloads received by either node.
 fn exchange(a: &Mesh, b: &Mesh, first: Vec<u8>) -> Vec<String> {
     let (mut payloads, mut at_b, mut queue) = (vec![], true, vec![first]);
     while !queue.is_empty() {
@@ -101,7 +101,7 @@ fn first_packet_is_queued_until_handshake_completes() {
     assert_eq!(exchange(&a, &b, hello), ["first"]);
     let second = send(&a, "second").unwrap();
     assert_eq!(receive(&b, 1, &second).0, ["second"]);
-    assert!(receive(&b, 1, &second).0.is_empty(), "replayed");
+    assert!(receive(&b, 1, &second).0.is_empty(), "replayed datagram should be dropped");
     let reply = send(&b, "back").unwrap();
     assert_eq!(receive(&a, 2, &reply).0, ["back"]);
 }
@@ -113,7 +113,7 @@ fn rejects_unknown_peer_and_wrong_secret() {
     let hello = send(&unknown_peer, "let me in").unwrap();
     assert!(matches!(b.incoming(&hello, socket(1)), Incoming::Unknown));
     assert!(matches!(b.incoming(b"plain text", socket(1)), Incoming::Unknown));
-    // The keys are right, but the cluster's secret is another one.
+    // The keys are valid, but the cluster secret differs.
     let key = |n: u8| PrivateKey::new([n; 32]).public();
     let desired = protocol::Mesh {
         port: 51820,
@@ -141,10 +141,10 @@ fn staggered_key_rotation_loses_no_packets() {
     let a = mesh(&Mesh::default(), 1, &[1], &[2]);
     let b = mesh(&Mesh::default(), 2, &[2], &[1]);
     assert_eq!(exchange(&a, &b, send(&a, "0").unwrap()), ["0"]);
-    // The other node does not know the new key yet, so the old pair is used.
+    // The peer does not have the new key yet, so the old pair is used.
     let a = mesh(&a, 1, &[11, 1], &[2]);
     assert_eq!(exchange(&a, &b, send(&a, "1").unwrap()), ["1"]);
-    // Now it does: after a handshake, packets use the new pair.
+    // Once the peer has the key and a handshake completes, packets use the new pair.
     let b = mesh(&b, 2, &[2], &[11, 1]);
     let initiate = |mesh: &Mesh| {
         let peer = mesh.peers().next().unwrap();
@@ -191,7 +191,7 @@ fn duplicate_peer_address_does_not_hijack_tunnel() {
     }
 }
 
-/// A mesh without other nodes.
+/// Returns a configuration without peers.
 fn empty_config(node: u8) -> protocol::Mesh {
     protocol::Mesh {
         port: 51820,

@@ -1,4 +1,4 @@
-//! The WireGuard tunnel of one pair of keys.
+//! A WireGuard tunnel for one key pair.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,31 +12,31 @@ use super::LocalKey;
 use crate::key::{PublicKey, SharedKey};
 use crate::protocol;
 
-/// How often something is sent at least, in seconds, so that a node behind an address translation stays reachable.
+/// Persistent keepalive interval in seconds, which keeps nodes behind NAT reachable.
 const KEEPALIVE_SECS: u16 = 25;
-/// Bytes by which the buffer for an encrypted packet must be larger than the packet. It also has room for a handshake.
+/// Extra bytes that an encryption buffer needs beyond the packet length. Also large enough for a handshake.
 pub const OVERHEAD: usize = 32 + 148;
 
-/// The tunnel of one pair of keys.
+/// A WireGuard tunnel for one key pair.
 pub struct Tunnel {
     pub index: u32,
     pub own: PublicKey,
     pub peer: PublicKey,
     shared_key: SharedKey,
-    // Locked for a batch of packets at a time. Both directions need exclusive access.
+    // Locked once per batch of packets. Both directions require exclusive access.
     tunn: Mutex<Tunn>,
     ready: AtomicBool,
 }
 
-/// The result of decrypting a datagram. Packets are in the buffer that was passed in.
+/// Result of decrypting a datagram. Slices refer to the caller's buffer.
 pub enum Decrypted<'b> {
-    /// A packet from the other node.
+    /// A packet from the peer.
     Packet(&'b [u8]),
-    /// The datagram is authentic and contains no packet.
+    /// An authenticated datagram without a packet.
     Empty,
-    /// This must be sent to the other node. Then [`Session::next_queued`] may return packets.
+    /// A reply to send to the peer. Afterward, [`Session::next_queued`] may return packets.
     Reply(&'b [u8]),
-    /// The datagram is not authentic, too old, or was received before.
+    /// The datagram failed authentication, has expired or is a replay.
     Rejected,
 }
 
@@ -66,12 +66,12 @@ impl Tunnel {
         }
     }
 
-    /// Whether this is the tunnel of these keys.
+    /// Returns whether this tunnel uses `pair`.
     pub(super) fn has_keys(&self, pair: &protocol::KeyPair) -> bool {
         self.own == pair.local && self.peer == pair.peer && self.shared_key == pair.shared_key
     }
 
-    /// Whether there is a session that the other node has confirmed.
+    /// Returns whether the peer has confirmed a session.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }
@@ -82,8 +82,8 @@ impl Tunnel {
 }
 
 impl Session<'_> {
-    /// Encrypts a packet into `out`, which must be larger by [`OVERHEAD`]. Without a session the packet is queued, and a
-    /// handshake is returned in its place.
+    /// Encrypts a packet into `out`, which must be [`OVERHEAD`] bytes larger than the packet. If there is no session,
+    /// queues the packet and returns a handshake initiation instead.
     pub fn encrypt<'b>(&mut self, packet: &[u8], out: &'b mut [u8]) -> Option<&'b [u8]> {
         match self.tunn.encapsulate(packet, out) {
             TunnResult::WriteToNetwork(bytes) => Some(bytes),
@@ -111,7 +111,7 @@ impl Session<'_> {
         decrypted
     }
 
-    /// The next packet that was queued until there was a session, encrypted.
+    /// Encrypts and returns the next packet that was queued while there was no session.
     pub fn next_queued<'b>(&mut self, out: &'b mut [u8]) -> Option<&'b [u8]> {
         match self.tunn.decapsulate(None, &[], out) {
             TunnResult::WriteToNetwork(bytes) => Some(bytes),
@@ -119,11 +119,11 @@ impl Session<'_> {
         }
     }
 
-    /// Returns what must be sent now: a handshake or a keepalive.
+    /// Advances the timers and returns a handshake or keepalive if one is due.
     pub fn update_timers<'b>(&mut self, out: &'b mut [u8]) -> Option<&'b [u8]> {
         let (length, is_expired) = match self.tunn.update_timers(&mut out[..]) {
             TunnResult::WriteToNetwork(bytes) => (bytes.len(), false),
-            // boringtun gives up after 90 s, but the other node may be back at any time.
+            // boringtun stops retrying after 90 s, but the peer may recover at any time.
             TunnResult::Err(WireGuardError::ConnectionExpired) => (0, true),
             _ => (0, false),
         };
@@ -137,7 +137,7 @@ impl Session<'_> {
         Some(&out[..length])
     }
 
-    /// Starts a handshake, unless there is one already.
+    /// Starts a handshake unless one is already in progress.
     pub fn start_handshake<'b>(&mut self, out: &'b mut [u8]) -> Option<&'b [u8]> {
         match self.tunn.format_handshake_initiation(out, false) {
             TunnResult::WriteToNetwork(bytes) => Some(bytes),

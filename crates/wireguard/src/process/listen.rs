@@ -1,4 +1,4 @@
-//! The control socket, by which the daemon sends its requests.
+//! Control socket for daemon requests.
 
 use std::io;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -10,18 +10,18 @@ use super::{Process, spawn};
 use crate::client::socket_path;
 use crate::protocol::Request;
 
-/// How often the listener checks whether the process was told to end.
+/// Interval at which the listener polls for connections and checks for shutdown.
 const ACCEPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Opens the socket in `dir`, for root only.
+/// Binds the control socket in `dir`, accessible only to root.
 pub(super) fn listen(dir: &Path) -> io::Result<UnixListener> {
     let listener = swarm_supervisor::listen(&socket_path(dir))?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-/// Answers requests until one ends the process. A socket that was removed is made again: no other process can serve `dir` as long
-/// as this one runs.
+/// Serves requests until the process is stopped. Recreates the socket if it is removed, because no other instance can
+/// use `dir` while this one is running.
 pub(super) fn serve(
     dir: &Path,
     mut listener: UnixListener,
@@ -31,25 +31,25 @@ pub(super) fn serve(
         if !socket_path(dir).exists()
             && let Ok(new_listener) = listen(dir)
         {
-            tracing::warn!("the control socket was removed and has been made again");
+            tracing::warn!("control socket was removed; recreated it");
             listener = new_listener;
         }
         match listener.accept() {
             Ok((stream, _)) => {
                 let process = process.clone();
-                // The daemon reconnects when its connection is closed.
+                // The daemon reconnects if its connection is closed.
                 if let Err(error) = spawn("control", move || serve_connection(stream, &process)) {
                     tracing::warn!(
                         %error,
-                        "could not start a thread for a connection of the daemon"
+                        "failed to spawn control connection thread"
                     );
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
-                // The process may lack file descriptors or memory for a moment. Its networks go on.
+                // File descriptor or memory exhaustion may be temporary, so keep forwarding traffic.
                 if error.kind() != io::ErrorKind::WouldBlock {
-                    tracing::warn!(%error, "could not accept a connection of the daemon");
+                    tracing::warn!(%error, "failed to accept control connection");
                 }
                 std::thread::sleep(ACCEPT_POLL_INTERVAL);
             }
@@ -70,10 +70,10 @@ fn serve_connection(mut stream: UnixStream, process: &Arc<Process>) {
             }
         }
     };
-    // The daemon closes the connection when it ends, which is no error.
+    // EOF is expected when the daemon exits.
     if let Err(error) = serve_requests()
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
-        tracing::warn!(%error, "could not answer a request of the daemon");
+        tracing::warn!(%error, "failed to serve control request");
     }
 }

@@ -1,4 +1,4 @@
-//! Packets from other nodes: decrypts them, checks their source addresses, coalesces them and writes them to TAP devices.
+//! Receive path: decrypts packets from peers, validates their source addresses, coalesces them and writes them to TAP devices.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
@@ -12,18 +12,18 @@ use crate::frame::vxlan::{self, Endpoints, Inner};
 use crate::mesh::{Decrypted, Incoming, OVERHEAD, Peer, Session, Tunnel};
 use crate::udp;
 
-/// Most bytes that are received in one call.
+/// Maximum number of bytes received per call.
 const MAX_BATCH_SIZE: usize = 65_536;
-/// Type of the WireGuard message that carries a packet.
+/// WireGuard message type for transport data.
 const MESSAGE_DATA: [u8; 4] = [4, 0, 0, 0];
 
-/// Buffers that are kept from one call to the next.
+/// Buffers that are reused across calls.
 #[derive(Default)]
 pub(super) struct Buffers {
     received: Vec<u8>,
-    /// The decrypted packets of one batch.
+    /// Decrypted packets of the current batch.
     decrypted: Vec<u8>,
-    /// Where they are in `decrypted`.
+    /// Ranges of the packets in `decrypted`.
     packets: Vec<Range<usize>>,
 }
 
@@ -38,7 +38,7 @@ impl<'a> Receiver<'a> {
         Self { process, socket, buffers }
     }
 
-    /// Receives up to `calls` times, or until one call has received much.
+    /// Receives up to `calls` batches, stopping early after a large one.
     pub fn serve(&mut self, calls: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);
@@ -51,13 +51,13 @@ impl<'a> Receiver<'a> {
                     }
                 }
                 Ok(None) => break,
-                Err(error) => tracing::warn!(%error, "could not receive packets of other nodes"),
+                Err(error) => tracing::warn!(%error, "failed to receive packets from peers"),
             }
         }
         self.buffers.received = buffer;
     }
 
-    /// Handles datagrams of `size` bytes each.
+    /// Processes a batch of datagrams of `size` bytes each.
     fn handle_batch(&mut self, bytes: &[u8], size: usize, from: SocketAddr) {
         let config = self.process.config();
         let mut datagrams = bytes.chunks(size).peekable();
@@ -79,7 +79,7 @@ impl<'a> Receiver<'a> {
         }
     }
 
-    /// Decrypts datagrams of one tunnel into the buffers.
+    /// Decrypts one tunnel's datagrams into the buffers.
     fn decrypt<'d>(
         &mut self,
         peer: &Peer,
@@ -117,12 +117,12 @@ impl<'a> Receiver<'a> {
         }
         drop(session);
         if is_authentic && peer.endpoint() != from {
-            tracing::info!(peer = peer.id, %from, "a node sends from another address now");
+            tracing::info!(peer = peer.id, %from, "peer endpoint changed");
             peer.set_endpoint(from);
         }
     }
 
-    /// Sends the packets that were queued until there was a session.
+    /// Sends the packets that were queued while there was no session.
     fn send_queued(&self, session: &mut Session<'_>, to: SocketAddr) {
         let mut out = vec![0; MAX_BATCH_SIZE + OVERHEAD];
         while let Some(bytes) = session.next_queued(&mut out) {
@@ -130,7 +130,7 @@ impl<'a> Receiver<'a> {
         }
     }
 
-    /// Writes the decrypted packets to the devices of their networks.
+    /// Writes the decrypted packets to their networks' TAP devices.
     fn deliver(&self, config: &Config, peer: &Peer) {
         let (process, Buffers { decrypted, packets, .. }) = (self.process, &*self.buffers);
         let Some(target) = config.mesh.address else { return };
@@ -172,7 +172,7 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// Whether the datagram carries a packet of this tunnel.
+/// Returns whether `datagram` is a transport data message for `tunnel`.
 fn is_data(datagram: &[u8], tunnel: &Tunnel) -> bool {
     let index = datagram.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes);
     datagram.starts_with(&MESSAGE_DATA) && index.map(|index| index >> 8) == Some(tunnel.index)

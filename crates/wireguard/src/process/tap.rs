@@ -1,5 +1,5 @@
-//! The TAP device of a network. Frames that containers send to other nodes are read from it: segmented, encapsulated, encrypted
-//! and sent. Frames of other nodes are written to it.
+//! A network's TAP device. Outgoing container frames are read from the device, segmented, encapsulated, encrypted and
+//! sent. Incoming frames from peers are written to it.
 
 use std::hash::Hasher;
 use std::io::IoSlice;
@@ -19,21 +19,21 @@ use crate::frame::vxlan::{self, Encapsulation, Endpoints};
 use crate::mesh::{OVERHEAD, Peer};
 use crate::udp::{self, GsoBatches};
 
-/// Bytes before a frame that is read, so that the headers of VXLAN fit there, over the device's own header.
+/// Headroom before each read, so that the VXLAN headers can overwrite the virtio header in place.
 const HEADROOM: usize = vxlan::HEADER_LEN - virtio_net::LENGTH;
-/// Frames of up to this many bytes wait for others of the same turn, to be sent in one call. A larger one ends the turn.
+/// Frames up to this size in bytes are batched into one send call. A larger frame flushes the batch.
 pub const SMALL_FRAME_SIZE: usize = 1024;
-/// The size of the largest superframe with its headers.
+/// Maximum size of a superframe in bytes, including headers.
 const MAX_SUPERFRAME_SIZE: usize = virtio_net::LENGTH + ETHERNET + 65_535;
-// The part of a frame that identifies its connection: from the source address of the IPv4 header to the ports after it.
+// Byte range that identifies a flow: from the IPv4 source address through the transport ports.
 const FLOW_START: usize = ETHERNET + 12;
 const FLOW_END: usize = ETHERNET + 24;
 
-/// The device.
+/// An open TAP device.
 #[derive(Debug)]
 pub struct Tap {
     pub vni: u32,
-    /// Its index in its namespace.
+    /// Interface index in the network's namespace.
     pub device: u32,
     pub file: OwnedFd,
 }
@@ -44,7 +44,7 @@ impl Tap {
         Ok(Self { vni, device, file })
     }
 
-    /// Writes a frame that consists of several parts. Returns whether the kernel has taken it.
+    /// Writes a frame from multiple buffers. Returns whether the kernel accepted it.
     pub fn write(&self, header: &Header, frame: &[&[u8]]) -> bool {
         let header = header.to_bytes();
         let parts = std::iter::once(&header[..]).chain(frame.iter().copied());
@@ -52,7 +52,7 @@ impl Tap {
         writev(&self.file, &parts).is_ok()
     }
 
-    /// Sends what containers have sent: up to `count` small frames, or one large one. Returns false if the device was deleted.
+    /// Forwards up to `count` outgoing frames, stopping early after a large one. Returns `false` if the device was deleted.
     pub fn serve(&self, process: &Process, sender: &mut Sender, count: usize) -> bool {
         let mut buffer = std::mem::take(&mut sender.buffer);
         buffer.resize(HEADROOM + MAX_SUPERFRAME_SIZE, 0);
@@ -82,11 +82,11 @@ impl Tap {
     }
 }
 
-/// Datagrams that are about to be sent, with buffers that are kept from one call to the next.
+/// Pending outgoing datagrams. The buffers are reused across calls.
 #[derive(Default)]
 pub struct Sender {
     buffer: Vec<u8>,
-    /// Its first `length` bytes are datagrams.
+    /// Encrypted datagrams. Only the first `length` bytes are valid.
     encrypted: Vec<u8>,
     length: usize,
     batches: GsoBatches,
@@ -121,7 +121,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Adds the segments to the datagrams.
+    /// Encrypts the segments and appends them to the pending datagrams.
     fn encrypt(
         &mut self,
         segmenter: &mut Segmenter<'_>,
@@ -160,7 +160,7 @@ impl Sender {
     }
 }
 
-/// A hash of the addresses and ports of a frame, by which routers distribute packets over several links.
+/// Hashes a frame's addresses and ports. Routers use the resulting source port to balance flows across links.
 fn flow_hash(frame: &[u8]) -> u16 {
     let end = frame.len().min(FLOW_END);
     let mut hasher = FnvHasher::default();

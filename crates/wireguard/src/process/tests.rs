@@ -1,4 +1,4 @@
-//! Two nodes on this machine, with sockets in place of TAP devices.
+//! Tests with two local nodes that use Unix sockets instead of TAP devices.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
@@ -13,7 +13,7 @@ use crate::key::{PrivateKey, SharedKey};
 
 const VNI: u32 = 4097;
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Time after which a frame is sent again: the first ones may be lost until there is a session.
+/// Retransmission interval. Frames may be lost until a session is established.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Node {
@@ -58,7 +58,7 @@ impl Node {
         Self { number, process }
     }
 
-    /// Gives the network a device. Returns the end that stands for the containers.
+    /// Attaches a fake TAP device and returns its container side.
     fn device(&self, device: u32) -> UnixDatagram {
         let (container_side, tap_side) = UnixDatagram::pair().unwrap();
         container_side.set_read_timeout(Some(RETRY_INTERVAL)).unwrap();
@@ -68,7 +68,7 @@ impl Node {
         container_side
     }
 
-    /// A frame to the other node, as the kernel sends it.
+    /// Builds a frame for the peer, as the kernel would send it.
     fn frame(&self, payload: &str) -> Vec<u8> {
         let other = 3 - self.number;
         let mut frame = vec![0; virtio_net::LENGTH];
@@ -99,7 +99,7 @@ fn mac(node: u8) -> [u8; 6] {
     [2, 0, 0, 0, 0, node]
 }
 
-/// Sends a frame until it arrives.
+/// Retransmits a frame until it is received.
 fn send_until_received(
     from: &Node,
     (local, remote): (&UnixDatagram, &UnixDatagram),
@@ -111,20 +111,20 @@ fn send_until_received(
         local.send(&frame).unwrap();
         match remote.recv(&mut buffer) {
             Ok(length) if buffer[..length].ends_with(payload.as_bytes()) => return,
-            // An earlier frame was sent twice.
+            // Duplicate of an earlier frame.
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => panic!("{error}"),
         }
-        assert!(start.elapsed() < TIMEOUT, "{payload} does not arrive");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for frame {payload}");
     }
 }
 
-/// Waits until no worker uses the device any more.
+/// Waits until all workers have released the device.
 fn wait_closed(device: &UnixDatagram) {
     let start = Instant::now();
     while device.send(&[]).is_ok() {
-        assert!(start.elapsed() < TIMEOUT, "the device is still held");
+        assert!(start.elapsed() < TIMEOUT, "device should be closed");
         std::thread::yield_now();
     }
 }

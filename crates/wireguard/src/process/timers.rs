@@ -1,4 +1,4 @@
-//! The timers of tunnels: handshakes, keepalives and the limits for handshakes.
+//! Tunnel timers for handshakes, keepalives and handshake rate limits.
 
 use std::net::UdpSocket;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use super::Process;
 use crate::mesh::{OVERHEAD, Peer};
 use crate::udp;
 
-/// Time between two rounds. boringtun counts whole seconds, so this is exact enough.
+/// Timer interval. This is sufficient because boringtun's timers have one-second resolution.
 const TICK: Duration = Duration::from_millis(250);
 const TICKS_PER_SECOND: u32 = 4;
-/// Type of the WireGuard message that starts a handshake.
+/// WireGuard message type for a handshake initiation.
 const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
 
-/// Runs the timers until the process ends.
+/// Runs the timers until the process is stopped.
 pub fn run(process: &Arc<Process>) {
     let mut ticks = 0u32;
     while !process.is_stopped() {
@@ -41,7 +41,7 @@ fn update(process: &Process, peer: &Peer) {
     }
 }
 
-/// Starts the handshakes of tunnels that have no session yet.
+/// Starts handshakes on the tunnels that have no session yet.
 pub fn start_handshakes(process: &Process, peer: &Peer) {
     let Some(socket) = process.socket() else { return };
     let mut out = [0; OVERHEAD];
@@ -52,9 +52,8 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
     }
 }
 
-/// Sends a message to the address that the node has sent from last. A handshake is also sent to the address that the managers
-/// know: both nodes may have seen each other through an address translation that is gone. A message that is lost is repeated
-/// later.
+/// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because both
+/// nodes may be using NAT mappings that have expired. Lost messages are retransmitted later.
 fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
     let (endpoint, configured) = (peer.endpoint(), peer.configured());
     udp::send(socket, endpoint, bytes, bytes.len());

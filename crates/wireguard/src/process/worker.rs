@@ -1,6 +1,6 @@
-//! The threads that move packets. Each serves several TAP devices, and the first one also the UDP socket. It takes a few
-//! packets of each in turn, so that the acknowledgements of a stream are handled by the thread that sends it, which is awake
-//! then.
+//! Packet worker threads. Each worker serves several TAP devices, and the first one serves the UDP socket. A worker
+//! processes a few packets from each source in turn, so that a stream's acknowledgments are handled by the sending
+//! thread while it is still awake.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,26 +14,27 @@ use super::receive::{Buffers, Receiver};
 use super::tap::Sender;
 use super::{Process, spawn};
 
-/// More threads than this would wait for each other, because packets to one node are encrypted one after the other.
+/// Maximum number of workers. More would only contend, because packets to a peer are encrypted sequentially.
 const MAX_WORKERS: usize = 8;
-/// Number of small packets that are taken from one device or the socket in a turn. A large one ends the turn: then the next
-/// worker can begin with it early.
+/// Maximum number of small packets read from one device or the socket per turn. A large packet finishes the turn so that
+/// the next worker can start on it early.
 const PACKETS_PER_TURN: usize = 8;
-/// The nice value of workers (setpriority(2)). The kernel also handles packets before programs. With two busy processors a
-/// stream is 8 % faster with this value. With -20 it gains nothing, because the receiving program has to wait.
+/// Worker nice value (setpriority(2)). The kernel also prioritizes packet processing over applications. With two busy
+/// CPUs, this value increases stream throughput by 8%. A value of -20 has no benefit because it starves the receiving
+/// application.
 const NICE: i32 = -10;
-/// Events that are received in one call.
+/// Maximum number of events per `epoll_wait` call.
 const MAX_EVENTS: usize = 32;
-/// How often a worker checks whether the process is to end, in milliseconds.
+/// Interval at which a worker checks for shutdown, in milliseconds.
 const POLL_TIMEOUT_MS: u16 = 500;
-/// The data of events of the UDP socket. Those of TAP devices have the VNI, which is smaller.
+/// Epoll token of the UDP socket. TAP devices use their VNI, which is always smaller.
 const SOCKET_TOKEN: u64 = u64::MAX;
 
-/// What each thread waits for.
+/// One epoll instance per worker thread.
 pub(super) struct Workers(Vec<Epoll>);
 
 impl Workers {
-    /// There is one worker for two processors, as containers need the others.
+    /// Creates one worker per two CPUs, leaving the rest for containers.
     pub fn new() -> io::Result<Self> {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let count = (processors / 2).clamp(1, MAX_WORKERS);
@@ -41,7 +42,7 @@ impl Workers {
         Ok(Self(epolls.collect::<Result<_, _>>()?))
     }
 
-    /// Starts the threads.
+    /// Starts the worker threads.
     pub fn start(process: &Arc<Process>) -> io::Result<()> {
         for index in 0..process.workers.0.len() {
             let process = process.clone();
@@ -55,7 +56,7 @@ impl Workers {
     }
 
     pub fn remove_socket(&self, socket: impl AsFd) {
-        // This fails if the socket was not added.
+        // This fails only if the socket was not registered.
         let _ = self.0[0].delete(socket);
     }
 
@@ -63,23 +64,23 @@ impl Workers {
         Ok(self.epoll_for(vni).add(file, EpollEvent::new(EpollFlags::EPOLLIN, u64::from(vni)))?)
     }
 
-    /// Closing the file here would not be enough, as the daemon may have it open too.
+    /// Deregisters a device. Closing the file is not sufficient, because the daemon may also have it open.
     pub fn remove_tap(&self, vni: u32, file: &OwnedFd) {
-        // This fails if the device was not added.
+        // This fails only if the device was not registered.
         let _ = self.epoll_for(vni).delete(file);
     }
 
-    /// The worker of a network. If there are several workers, the first one serves only the UDP socket.
+    /// Returns the epoll instance for a network. With multiple workers, the first one serves only the UDP socket.
     fn epoll_for(&self, vni: u32) -> &Epoll {
         let tap_workers = &self.0[self.0.len().min(2) - 1..];
         &tap_workers[vni as usize % tap_workers.len()]
     }
 }
 
-/// Serves until the process ends.
+/// Runs a worker until the process is stopped.
 fn run(process: &Arc<Process>, index: usize) {
     if let Err(error) = rustix::process::nice(NICE) {
-        tracing::debug!(%error, "could not raise the priority of a worker");
+        tracing::debug!(%error, "failed to raise worker priority");
     }
     let (mut sender, mut buffers) = (Sender::default(), Buffers::default());
     let mut events = [EpollEvent::empty(); MAX_EVENTS];
@@ -89,7 +90,7 @@ fn run(process: &Arc<Process>, index: usize) {
                 Ok(ready) => ready,
                 Err(Errno::EINTR) => 0,
                 Err(error) => {
-                    tracing::error!(%error, "a worker ends because it could not wait for packets");
+                    tracing::error!(%error, "failed to wait for packets; worker exiting");
                     return;
                 }
             };

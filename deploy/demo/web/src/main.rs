@@ -1,8 +1,8 @@
-//! The web program of the demo stack: counts visits in redis and says which task has answered.
+//! Web server of the demo stack. Counts visits in Redis and reports which task served the request.
 //!
-//! `demo-web` serves on port 8000: `/` is the page, `/healthz` says that the program runs.
-//! `demo-web check` asks `/healthz` and exits with 0 or 1: the health check of its container, which
-//! has no other program. Not part of the cluster; it only runs on it.
+//! `demo-web` listens on port 8000 and serves the page at `/` and a liveness probe at `/healthz`. `demo-web check`
+//! requests `/healthz` and exits with 0 or 1; it is the container health check, because the image contains no other
+//! binary. This is an example workload, not a cluster component.
 #![forbid(unsafe_code)]
 
 mod redis;
@@ -25,15 +25,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Where the program listens, and where its health check asks.
+/// Port of the server and its health check.
 const PORT: u16 = 8000;
-/// A client must send its request within this time.
+/// Time allowed for a client to send its request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Requests that run when the program is told to end may take this long.
+/// Time allowed for in-flight requests to finish during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the environment says about this task.
+/// Task settings from the environment.
 struct Settings {
     task: String,
     node: String,
@@ -55,11 +55,11 @@ impl Settings {
         }
     }
 
-    /// What the page says about the secret: never its content.
+    /// Describes the secret without revealing its content.
     async fn describe_secret(&self) -> String {
         match tokio::fs::read(&self.secret_file).await {
             Ok(content) => format!("{} bytes in {}", content.len(), self.secret_file),
-            Err(error) => format!("cannot read {}: {error}", self.secret_file),
+            Err(error) => format!("failed to read {}: {error}", self.secret_file),
         }
     }
 }
@@ -80,14 +80,14 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Serves until SIGTERM or SIGINT, then finishes what runs.
+/// Serves until SIGTERM or SIGINT, then drains in-flight requests.
 async fn serve() -> io::Result<()> {
     let settings = Arc::new(Settings::from_environment());
-    // As the first process of its container it gets no signal that it has not asked for.
+    // PID 1 only receives signals for which it has installed a handler.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
-    println!("task {} on node {} listens on port {PORT}", settings.task, settings.node);
+    println!("task {} on node {} listening on port {PORT}", settings.task, settings.node);
     let drain = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
@@ -95,7 +95,7 @@ async fn serve() -> io::Result<()> {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
         };
-        // A client that has gone before it was accepted is no reason to stop.
+        // Ignore clients that disconnect before they are accepted.
         let Ok((stream, _)) = accepted else { continue };
         let settings = settings.clone();
         let service = service_fn(move |request| handle_request(settings.clone(), request));
@@ -106,11 +106,11 @@ async fn serve() -> io::Result<()> {
         let connection = drain.watch(connection);
         tokio::spawn(async move {
             if let Err(error) = connection.await {
-                eprintln!("a connection has failed: {error}");
+                eprintln!("connection error: {error}");
             }
         });
     }
-    println!("task {} ends", settings.task);
+    println!("task {} shutting down", settings.task);
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain.shutdown()).await;
     Ok(())
 }
@@ -122,8 +122,8 @@ async fn handle_request(
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET, "/healthz") => (StatusCode::OK, "ok\n".to_owned()),
         (&Method::GET, "/") => page(&settings).await,
-        (&Method::GET, path) => (StatusCode::NOT_FOUND, format!("there is no page {path}\n")),
-        (method, _) => (StatusCode::METHOD_NOT_ALLOWED, format!("{method} is not for here\n")),
+        (&Method::GET, path) => (StatusCode::NOT_FOUND, format!("not found: {path}\n")),
+        (method, _) => (StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed\n")),
     };
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
@@ -149,7 +149,7 @@ async fn page(settings: &Settings) -> (StatusCode, String) {
     (status, text)
 }
 
-/// Asks the program in this container whether it is well.
+/// Runs the health check against the server in this container.
 async fn check() -> io::Result<()> {
     let probe = async {
         let mut stream = TcpStream::connect(("127.0.0.1", PORT)).await?;
@@ -162,6 +162,6 @@ async fn check() -> io::Result<()> {
     let response = tokio::time::timeout(CHECK_TIMEOUT, probe).await??;
     match response.starts_with(b"HTTP/1.1 200 ") {
         true => Ok(()),
-        false => Err(io::Error::other("/healthz does not answer with status 200")),
+        false => Err(io::Error::other("/healthz did not return status 200")),
     }
 }

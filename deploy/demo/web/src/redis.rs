@@ -1,7 +1,7 @@
-//! The one redis command that the demo needs, over a connection of its own.
+//! Minimal Redis client that implements only `INCR`.
 //!
-//! A new connection per visit keeps this small and shows that the service's address is balanced
-//! and can move. Called by the page.
+//! Each visit opens a new connection, which keeps the code small and demonstrates that the service address is
+//! load-balanced and survives rescheduling.
 
 use std::io;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// For name lookup, connection and answer together.
+/// Total timeout for name resolution, connection and response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of the longest answer that is read.
+/// Maximum response length in bytes.
 const MAX_RESPONSE_BYTES: u64 = 1024;
 
-/// Adds one to the counter `key` on the server at `address` (`host:port`); gives its new value.
+/// Increments the counter `key` on the server at `address` (`host:port`) and returns the new value.
 pub async fn increment(address: &str, key: &str) -> io::Result<i64> {
     let request = async {
         let mut stream = BufReader::new(TcpStream::connect(address).await?);
@@ -25,11 +25,11 @@ pub async fn increment(address: &str, key: &str) -> io::Result<i64> {
     };
     match tokio::time::timeout(TIMEOUT, request).await {
         Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within 2 s")),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no response within 2s")),
     }
 }
 
-/// A command in redis's own protocol: an array of strings with their lengths.
+/// Encodes a command as a RESP array of bulk strings.
 fn encode_command(args: &[&str]) -> Vec<u8> {
     let mut text = format!("*{}\r\n", args.len());
     for arg in args {
@@ -38,15 +38,15 @@ fn encode_command(args: &[&str]) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// `:<number>`; an error line begins with `-`.
+/// Parses a RESP integer (`:<number>`). Error replies start with `-`.
 fn parse_integer(line: &str) -> io::Result<i64> {
     let line = line.trim_end();
     match line.strip_prefix(':').map(str::parse) {
         Some(Ok(number)) => Ok(number),
         _ if line.is_empty() => {
-            Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed"))
+            Err(io::Error::new(io::ErrorKind::UnexpectedEof, "connection closed"))
         }
-        _ => Err(io::Error::other(format!("unexpected answer \"{line}\""))),
+        _ => Err(io::Error::other(format!("unexpected response \"{line}\""))),
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
     fn accepts_only_integer_responses() {
         assert_eq!(parse_integer(":42\r\n").unwrap(), 42);
         let error = parse_integer("-ERR wrong\r\n").unwrap_err();
-        assert_eq!(error.to_string(), "unexpected answer \"-ERR wrong\"");
+        assert_eq!(error.to_string(), "unexpected response \"-ERR wrong\"");
         assert_eq!(parse_integer("").unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 }

@@ -1,4 +1,4 @@
-# Networks of the host, of another service and none at all; services that are started again; folders in memory; replicas.
+# Covers the host, service and none network modes, restart policies, tmpfs mounts and replicas.
 version: "3.7"
 services:
   host:

@@ -1,4 +1,4 @@
-# Settings from files, published ports, and services that know each other by links.
+# Covers env files, published ports and service links.
 version: "2.4"
 services:
   app:

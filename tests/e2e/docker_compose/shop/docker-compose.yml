@@ -1,4 +1,4 @@
-# A page that comes from a database, which has a health check, a volume and a network of its own.
+# Web server backed by a database with a health check, a volume and an internal network.
 version: "3.7"
 services:
   db:

@@ -1,5 +1,5 @@
-//! What was committed stays: no replica ever knows another entry to be committed in its place, and
-//! none cuts its log back behind what it knows to be committed.
+//! Committed entries never change: no replica commits a different entry at the same index, or truncates its log below
+//! its commit index.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct CommittedIsImmutable {
-    /// Index to term and content.
+    /// Term and digest by index.
     entries: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -18,8 +18,8 @@ impl Invariant for CommittedIsImmutable {
         if obs.status.last.is_none_or(|(_, last)| last < commit_index) {
             let last = obs.status.last;
             return Err(format!(
-                "committed is immutable: n{name} knows {commit_index} to be committed, but its log ends \
-                 at {last:?}"
+                "committed is immutable: n{name} has commit index {commit_index}, but its last \
+                 log entry is {last:?}"
             ));
         }
         let before = obs.before.status.committed.map_or(0, |(_, index)| index);
@@ -30,8 +30,8 @@ impl Invariant for CommittedIsImmutable {
             let first = *self.entries.entry(entry.index).or_insert(current);
             if first != current {
                 return Err(format!(
-                    "committed is immutable: index {} was committed in term {}, but n{name} has \
-                     it of term {}",
+                    "committed is immutable: index {} was committed with term {}, but has a \
+                     different entry on n{name} with term {}",
                     entry.index, first.0, entry.term
                 ));
             }

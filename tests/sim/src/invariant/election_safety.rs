@@ -1,4 +1,4 @@
-//! At most one leader in a term.
+//! Each term has at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,9 @@ impl ElectionSafety {
     fn claim(&mut self, term: u64, raft_id: u64) -> Result<(), String> {
         match *self.leaders.entry(term).or_insert(raft_id) {
             first if first == raft_id => Ok(()),
-            first => Err(format!("election safety: {first} and {raft_id} both lead term {term}")),
+            first => Err(format!(
+                "election safety: {first} and {raft_id} are both leaders of term {term}"
+            )),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What was committed in a term is in the log of every leader of a later one.
+//! An entry committed in a term is in the log of every leader of a later term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +6,9 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct LeaderCompleteness {
-    /// Index to the entry's term and the earliest term in which it was known to be committed.
+    /// By index: the entry's term, and the earliest term in which it was observed as committed.
     committed: BTreeMap<u64, (u64, u64)>,
-    /// Terms whose leader was looked at.
+    /// Terms for which the leader has been checked.
     checked: BTreeSet<u64>,
 }
 
@@ -37,8 +37,8 @@ impl LeaderCompleteness {
             let is_required = *since < term && *index > purged;
             if is_required && obs.entry(*index).is_none_or(|entry| entry.term != *entry_term) {
                 return Err(format!(
-                    "leader completeness: n{} leads term {term} without the entry {index} of term \
-                     {entry_term}, committed in term {since}",
+                    "leader completeness: n{} is leader of term {term} but is missing entry \
+                     {index} of term {entry_term}, committed in term {since}",
                     obs.host + 1
                 ));
             }

@@ -1,4 +1,4 @@
-//! Entries of one index and term are equal in all logs, and so are those before them.
+//! If two logs contain an entry with the same index and term, they are identical up to that entry.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct LogMatching {
-    /// Index and term to content.
+    /// Entry digest by index and term.
     contents: BTreeMap<(u64, u64), u64>,
-    /// Index and term to the term of the entry before.
+    /// Term of the preceding entry, by index and term.
     previous_terms: BTreeMap<(u64, u64), u64>,
 }
 
@@ -18,7 +18,7 @@ impl Invariant for LogMatching {
             let key = (entry.index, entry.term);
             if *self.contents.entry(key).or_insert(entry.digest) != entry.digest {
                 return Err(format!(
-                    "log matching: n{} has another entry at index {}, term {} than others",
+                    "log matching: n{} has a conflicting entry at index {}, term {}",
                     obs.host + 1,
                     entry.index,
                     entry.term
@@ -31,8 +31,8 @@ impl Invariant for LogMatching {
             let expected = *self.previous_terms.entry(key).or_insert(previous.term);
             if expected != previous.term {
                 return Err(format!(
-                    "log matching: before index {}, term {} comes term {} on n{}, but {expected} on \
-                     others",
+                    "log matching: the entry before index {}, term {} has term {} on n{}, \
+                     expected {expected}",
                     entry.index,
                     entry.term,
                     previous.term,

@@ -1,5 +1,4 @@
-//! While a replica lives, what it knows to be committed and what it has applied only grows, and it
-//! applies nothing that is not committed.
+//! The commit index, applied index and store version of a running replica never decrease.
 
 use super::{Invariant, Observation};
 
@@ -12,19 +11,19 @@ impl Invariant for MonotonicProgress {
         let name = obs.host + 1;
         if now.committed < before.committed {
             return Err(format!(
-                "monotonic commit: n{name} went back from {:?} to {:?}",
+                "monotonic commit: n{name} regressed from {:?} to {:?}",
                 before.committed, now.committed
             ));
         }
         if now.applied < before.applied {
             return Err(format!(
-                "monotonic apply: n{name} went back from {:?} to {:?}",
+                "monotonic apply: n{name} regressed from {:?} to {:?}",
                 before.applied, now.applied
             ));
         }
         if obs.view.version() < obs.before.version {
             return Err(format!(
-                "monotonic apply: the tables of n{name} went back from version {} to {}",
+                "monotonic apply: store of n{name} regressed from version {} to {}",
                 obs.before.version,
                 obs.view.version()
             ));

@@ -1,5 +1,4 @@
-//! A replica's term never goes back and it never votes twice in a term, not even after its power
-//! failed.
+//! A replica's term never decreases and it votes at most once per term, even across a power failure.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct MonotonicTerm {
-    /// Host to term, candidate and whether that one is known to have won.
+    /// By host: term, candidate, and whether the candidate is known to have won.
     votes: BTreeMap<usize, (u64, u64, bool)>,
 }
 
@@ -18,11 +17,11 @@ impl Invariant for MonotonicTerm {
         let name = obs.host + 1;
         if vote.0 < before.0 {
             return Err(format!(
-                "monotonic term: n{name} was in term {} and is in term {} now",
+                "monotonic term: n{name} regressed from term {} to term {}",
                 before.0, vote.0
             ));
         }
-        // Following the one whom others elected is no vote.
+        // Following a leader elected by other replicas is not a second vote.
         let follows = vote.2 && !before.2;
         if vote.0 == before.0 && before.1 != 0 && vote.1 != before.1 && !follows {
             return Err(format!(

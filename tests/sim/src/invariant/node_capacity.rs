@@ -1,4 +1,4 @@
-//! No node has more than it can carry: reservations, and tasks of one service where they are limited.
+//! No node exceeds its memory capacity or a service's limit of replicas per node.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl StoreInvariant for NodeCapacity {
     }
 }
 
-/// It does not run before the task that has its slot on this node has stopped.
+/// Returns whether the task is waiting for another task in the same slot on this node to stop.
 fn awaits_predecessor(task: &Task, node_tasks: &[&Task]) -> bool {
     let slot = |task: &Task| (task.service_id.clone(), task.slot);
     let mut siblings = node_tasks.iter().filter(|other| other.id != task.id);

@@ -1,5 +1,5 @@
-//! A slot has one task that is to run, and a second one only while it relieves the first: where the service starts first, or
-//! the first is on its way off its node.
+//! Each slot has one task with desired state `Running`. A second is allowed only as a replacement: during a start-first
+//! update, or while the first is being moved off its node.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,15 @@ use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
 
-/// A drain that is taken back leaves two tasks where one is to be, until the next pass: so many commits later they are wrong.
+/// Number of commits for which an extra task is tolerated. Reverting a drain leaves two tasks in a slot until the next
+/// reconciliation.
 const GRACE_COMMITS: u64 = 20;
 
 type Slot = (String, u64, String);
 
 #[derive(Default)]
 pub struct OneTaskPerSlot {
-    /// Slots with too many tasks, and since which version.
+    /// Slots with too many tasks, and the version at which each was first observed.
     overfull: BTreeMap<Slot, u64>,
 }
 
@@ -26,7 +27,7 @@ impl StoreInvariant for OneTaskPerSlot {
             let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
             slots.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
         }
-        // Nearly all have one: nothing is looked up for them.
+        // Skip the lookups for the common case of a single task.
         slots.retain(|_, tasks| tasks.len() > 1);
         slots.retain(|(service_id, ..), tasks| {
             let leaves = tasks.iter().any(|task| is_leaving(view, task));

@@ -1,4 +1,4 @@
-//! A task goes only to a node that takes it: one that is ready and active, and meets its constraints.
+//! Tasks are assigned only to nodes that are ready, active and satisfy the constraints.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::store::StoreInvariant;
 
 #[derive(Default)]
 pub struct PlacementFilters {
-    /// Tasks that have been judged: what becomes of their nodes later is another matter.
+    /// Tasks that have been checked. Later changes to their nodes are irrelevant.
     placed: BTreeSet<String>,
 }
 
@@ -32,13 +32,13 @@ impl StoreInvariant for PlacementFilters {
                     task.id, node.id
                 ));
             }
-            // A node that has changed since was another one when the task came.
+            // If the node changed after the assignment, its state at that time is unknown.
             let before = node.version() < task.version() && task.state() == TaskState::Assigned;
             let is_active =
                 node.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Active);
             if before && !(is_active && node.is_ready()) {
                 return Err(format!(
-                    "placement filters: {} came to {}, which is shut",
+                    "placement filters: {} was assigned to unavailable node {}",
                     task.id, node.id
                 ));
             }

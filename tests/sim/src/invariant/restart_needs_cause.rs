@@ -1,4 +1,4 @@
-//! A task that runs is left alone, unless somebody asked for a change, its node has changed, or another one relieves it.
+//! A running task is stopped only if its service or node has changed, or another task replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::store::StoreInvariant;
 
 #[derive(Default)]
 pub struct RestartNeedsCause {
-    /// Tasks that ran and were to run.
+    /// Tasks that were running with desired state `Running` in the previous version.
     steady: BTreeSet<String>,
     version: u64,
 }
@@ -20,7 +20,10 @@ impl StoreInvariant for RestartNeedsCause {
         let runs = |task: &Task| task.state() == TaskState::Running;
         for task in self.steady.iter().filter_map(|id| view.get::<Task>(id)).filter(|t| runs(t)) {
             if task.desired_state() >= TaskState::Shutdown && !self.has_cause(view, task) {
-                return Err(format!("restart needs cause: {} ran and is to stop", task.id));
+                return Err(format!(
+                    "restart needs cause: running task {} was shut down without a cause",
+                    task.id
+                ));
             }
         }
         let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
@@ -28,7 +31,7 @@ impl StoreInvariant for RestartNeedsCause {
             let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
             slots.entry((&task.service_id, task.slot, node)).or_default().push(task);
         }
-        // Where there are two, one is to go.
+        // In a slot with two tasks, one is expected to stop.
         let alone = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
         self.steady = alone.filter(|t| runs(t)).map(|t| t.id.clone()).collect();
         self.version = view.version();

@@ -1,4 +1,4 @@
-//! All replicas hold the same tables at the same version, however they came to it.
+//! All replicas have identical store contents at the same version.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,16 @@
-//! Laws about what is stored, whoever shows it: each version of the tables is read once.
+//! Invariants on the store contents, independent of the replica. Each version is checked at most once.
 
 use swarm_raft_store::View;
 
 use super::{Invariant, Observation};
 
-/// A law about the tables alone.
+/// An invariant that depends only on the store contents.
 pub trait StoreInvariant: Send {
-    /// A version that was not read before; some in between may have been missed.
+    /// Checks a new store version. Intermediate versions may have been skipped.
     fn check(&mut self, view: &View) -> Result<(), String>;
 }
 
-/// Shows a law the newest tables only.
+/// Adapter that passes a store to the invariant only if it is newer than all previous ones.
 #[derive(Default)]
 pub struct LatestVersion<T> {
     invariant: T,

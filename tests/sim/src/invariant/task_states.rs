@@ -1,5 +1,4 @@
-//! A task's state only grows, and so does the state that it is to be in; where it runs is decided
-//! once.
+//! A task's state and desired state never decrease, and its node never changes once assigned.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ type TaskSnapshot = (i32, i32, String);
 
 #[derive(Default)]
 pub struct TaskStates {
-    /// Host and life, and each task as it was there.
+    /// By host: the instance generation and the last observed state of each task.
     tasks: BTreeMap<usize, (u32, BTreeMap<String, TaskSnapshot>)>,
 }
 
@@ -31,7 +30,7 @@ impl Invariant for TaskStates {
             let moved = !before.2.is_empty() && before.2 != now.2;
             if now.0 < before.0 || now.1 < before.1 || moved {
                 return Err(format!(
-                    "task states: {} went from {before:?} to {now:?} on n{}",
+                    "task states: {} changed from {before:?} to {now:?} on n{}",
                     task.id,
                     obs.host + 1
                 ));

@@ -1,4 +1,4 @@
-//! Each law is broken once, on purpose: it must say so, and say nothing of what is right.
+//! Each invariant must report a deliberate violation and accept valid states.
 
 use swarm_api::{Annotations, Secret, SecretSpec, Task, TaskState, TaskStatus};
 use swarm_raft_store::{Store, StoreError, Transaction};
@@ -10,7 +10,7 @@ mod placement;
 type LogPosition = (u64, u64);
 type Write = Box<dyn Fn(&mut Transaction) -> Result<(), StoreError>>;
 
-/// What one replica shows; changed from test to test.
+/// Builder for an observation of one replica.
 #[derive(Default)]
 struct Fixture {
     host: usize,
@@ -27,7 +27,7 @@ impl Fixture {
         Self { host, status, ..Self::default() }
     }
 
-    /// With a log of entries of these terms from index 1 on, each its term's content, all new.
+    /// Sets the log to new entries with these terms, starting at index 1. Digests are derived from the term and index.
     fn log(mut self, terms: &[u64]) -> Self {
         let entry = |(offset, term): (usize, &u64)| Entry {
             term: *term,
@@ -66,14 +66,14 @@ impl Fixture {
         })
     }
 
-    /// Asserts that `law` finds it wrong, in words that start with its name.
+    /// Asserts that `invariant` fails with a message that starts with `name`.
     fn assert_violates(&self, invariant: &mut impl Invariant, name: &str) {
         let message = self.check(invariant).unwrap_err();
         assert!(message.starts_with(name), "{message}");
     }
 }
 
-/// Tables after each of these transactions.
+/// Returns the store view after each transaction.
 fn views(writes: Vec<Write>) -> Vec<View> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let store = Store::standalone();
@@ -200,7 +200,7 @@ fn detects_version_regression_until_restart() {
         tx.update(changed)
     };
     let snapshots = views(vec![Box::new(|tx| tx.create(secret("a", "x"))), Box::new(change)]);
-    let [old, new] = &snapshots[..] else { panic!("two transactions") };
+    let [old, new] = &snapshots[..] else { panic!("expected two views") };
     let mut invariant = version_monotonic::VersionMonotonic::default();
     Fixture::on_host(0).with_store(new.clone(), 2).check(&mut invariant).unwrap();
     Fixture::on_host(1).with_store(old.clone(), 1).check(&mut invariant).unwrap();
@@ -245,7 +245,7 @@ fn detects_task_state_regression_or_node_change() {
 
 #[test]
 fn accepts_unique_names() {
-    // A store refuses a second owner, so that it cannot be shown one; see the model test there.
+    // The store rejects duplicate names, so a violation cannot be constructed here. See the store's model test.
     let snapshots = views(vec![Box::new(|tx| {
         tx.create(secret("a", "x"))?;
         tx.create(secret("b", "y"))

@@ -1,4 +1,4 @@
-//! Nobody has another one's address: in a network, as a port of a node, or as a port of the routing mesh.
+//! Network addresses, host ports and ingress ports each have at most one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,9 @@ impl StoreInvariant for UniqueAddresses {
     fn check(&mut self, view: &View) -> Result<(), String> {
         let mut owners: BTreeMap<String, &str> = BTreeMap::new();
         let mut claim = |resource: String, owner| match owners.insert(resource.clone(), owner) {
-            Some(other) => Err(format!("unique addresses: {other} and {owner} have {resource}")),
+            Some(other) => {
+                Err(format!("unique addresses: {other} and {owner} both own {resource}"))
+            }
             None => Ok(()),
         };
         for service in view.all::<Service>() {
@@ -32,7 +34,7 @@ impl StoreInvariant for UniqueAddresses {
             }
         }
         let is_active = |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
-        // A removed service has its virtual addresses until its last task has stopped.
+        // A removed service keeps its virtual IPs until its last task has stopped.
         let is_orphan = |t: &&Task| view.get::<Service>(&t.service_id).is_none();
         let mut retained_vips = BTreeSet::new();
         for task in view.all::<Task>().filter(is_active).filter(is_orphan) {
@@ -46,8 +48,8 @@ impl StoreInvariant for UniqueAddresses {
             for attachment in task.networks.iter().filter(|a| !a.address.is_empty()) {
                 claim(format!("{} in {}", attachment.address, attachment.network_id), &task.id)?;
             }
-            // Ports of the host are bound when a task starts. One that was prepared and not told to start has none, even if
-            // it has been told to stop since: the task before it in its slot may have them.
+            // Host ports are bound when a task starts. A task that was only prepared has none, even if it has since been
+            // shut down; its predecessor in the slot may still hold them.
             if task.state() < TaskState::Starting && task.desired_state() != TaskState::Running {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! No two objects of a kind have the same name, and each is found by its own.
+//! Names are unique per object kind, and each name resolves to its object.
 
 use std::collections::BTreeMap;
 
@@ -29,13 +29,13 @@ fn check<T: Stored>(view: &View) -> Result<(), String> {
     for object in view.all::<T>() {
         let (name, id) = (object.name(), object.id());
         if let Some(other) = owners.insert(name, id) {
-            return Err(format!("{other} and {id} are both called {name}"));
+            return Err(format!("{other} and {id} are both named {name}"));
         }
         match view.by_name::<T>(name) {
             Some(resolved) if resolved.id() == id => {}
             resolved => {
                 let resolved = resolved.map(|f| f.id().to_owned());
-                return Err(format!("{name} of {id} leads to {resolved:?}"));
+                return Err(format!("name {name} of {id} resolves to {resolved:?}"));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! An object's version only grows, and is never ahead of the tables that it is in.
+//! An object's version never decreases and never exceeds the store version.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct VersionMonotonic {
-    /// Host and life, and each object's version there.
+    /// By host: the instance generation and the last observed version of each object.
     versions: BTreeMap<usize, (u32, BTreeMap<String, u64>)>,
 }
 
@@ -39,12 +39,12 @@ fn check<T: Stored>(
         let name = obs.host + 1;
         if version < before {
             return Err(format!(
-                "version monotonic: {id} went back from version {before} to {version} on n{name}"
+                "version monotonic: {id} regressed from version {before} to {version} on n{name}"
             ));
         }
         if version > obs.view.version() {
             return Err(format!(
-                "version monotonic: {id} has version {version} in the tables of version {} on \
+                "version monotonic: {id} has version {version}, ahead of store version {} on \
                  n{name}",
                 obs.view.version()
             ));

@@ -1,5 +1,5 @@
-//! Every write to a disk takes long, because others write as well. Managers go on writing, and none takes a leader for dead
-//! because of its disk.
+//! All disk writes are slow because of competing I/O. Managers must keep committing, and slow disks must not trigger an
+//! election.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +30,15 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let losses = starved::count_leader_losses(&world, DURATION).await;
     stop.cancel();
     for client in clients {
-        client.await.map_err(|e| format!("a client ended: {e}"))?;
+        client.await.map_err(|e| format!("client task failed: {e}"))?;
     }
     if losses > 0 {
-        return Err(format!("steady leader: lost {losses} times while the disks were busy"));
+        return Err(format!(
+            "stable leader: leadership lost {losses} times while the disks were busy"
+        ));
     }
     chaos::wait_converged(&world).await?;
     recorder.check()?;
     let (completed, unknown) = recorder.counts();
-    Ok(format!("{completed} answers, {unknown} without"))
+    Ok(format!("{completed} operations completed, {unknown} unknown"))
 }

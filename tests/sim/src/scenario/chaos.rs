@@ -1,5 +1,5 @@
-//! Clients work while everything goes wrong; then all is healed, and the group must come to rest
-//! with one state and a history that makes sense.
+//! Clients run while faults are injected. After healing, the group must converge to one state and the history must be
+//! linearizable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::world::{Settings, World};
 use crate::{fault, membership};
 
 const CLIENTS: usize = 4;
-/// Between healing and the next acknowledged write: two elections and what is still under way.
+/// Maximum time from healing to the next acknowledged write. Allows for two elections and in-flight operations.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
-/// Until all members hold the same.
+/// Maximum time for all members to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(seed: u64) -> Settings {
@@ -35,7 +35,7 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
     sleep(Duration::from_secs(options.storm_secs)).await;
     stop_faults.cancel();
-    faults.await.map_err(|e| format!("the faults ended: {e}"))?;
+    faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
     let progress = heal(&world, &recorder).await?;
     stop_clients.cancel();
     clients.close();
@@ -43,24 +43,25 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     let converged = wait_converged(&world).await?;
     let mut last = Client::new(&world, &recorder, CLIENTS + 2);
     for register in 0..REGISTERS {
-        // It may come upon hosts that are in no group before it finds the leader.
+        // The client may try non-member hosts before it finds the leader.
         let start = Instant::now();
         while last.read(register).await.is_none() {
             if start.elapsed() > PROGRESS_TIMEOUT {
-                return Err("progress: a register cannot be read after healing".to_owned());
+                return Err("progress: failed to read a register after healing".to_owned());
             }
         }
     }
     recorder.check()?;
     let (completed, unknown) = recorder.counts();
     Ok(format!(
-        "{completed} answers, {unknown} without, progress after {progress:?}, rest after {converged:?}"
+        "{completed} operations completed, {unknown} unknown, progress after {progress:?}, \
+         converged after {converged:?}"
     ))
 }
 
-/// Everything works again; how long it took until a write was acknowledged.
+/// Clears all faults and returns the time until a write is acknowledged.
 pub async fn heal(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result<Duration, String> {
-    world.trace.record("everything is healed");
+    world.trace.record("all faults cleared");
     world.conditions().heal();
     for host in 0..world.settings.hosts {
         world.limit_disk_space(host, None);
@@ -69,7 +70,7 @@ pub async fn heal(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result<Durati
     Client::new(world, recorder, CLIENTS + 1).wait_for_write(PROGRESS_TIMEOUT).await
 }
 
-/// Waits until all members show the same tables.
+/// Waits until all members have the same store contents.
 pub async fn wait_converged(world: &Arc<World>) -> Result<Duration, String> {
     let start = Instant::now();
     loop {

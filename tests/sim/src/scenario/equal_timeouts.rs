@@ -1,5 +1,5 @@
-//! The leader dies again and again, and the survivors' election timeouts are drawn from so narrow a
-//! range that they often stand at the same time: a tie must not repeat itself for ever.
+//! The leader crashes repeatedly, and the election timeout range is so narrow that the survivors often campaign
+//! simultaneously. Split votes must not repeat indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use crate::membership;
 use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
-/// Leaders that die.
+/// Number of leader crashes.
 const CRASHES: usize = 8;
-/// Until the survivors acknowledge a write: a dozen ties in a row.
+/// Maximum time until the survivors acknowledge a write. Allows for about a dozen consecutive split votes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(_seed: u64) -> Settings {
@@ -24,23 +24,23 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
     let recorder = Arc::new(Recorder::default());
     let mut client = Client::new(&world, &recorder, 1);
-    // Messages take long enough for candidates not to hear of each other in time.
+    // Latency is high enough that candidates do not receive each other's vote requests in time.
     world.conditions().latency_ms = (30, 40);
     let mut slowest = Duration::ZERO;
     let mut terms = 0;
     for _ in 0..CRASHES {
         client.wait_for_write(WRITE_TIMEOUT).await?;
-        let (leader, instance) = world.leader().ok_or("nobody leads")?;
+        let (leader, instance) = world.leader().ok_or("no leader")?;
         let before = instance.replica.status().map_or(0, |status| status.core_term);
         world.crash(leader);
         slowest = slowest.max(client.wait_for_write(WRITE_TIMEOUT).await?);
-        let (_, instance) = world.leader().ok_or("nobody leads")?;
+        let (_, instance) = world.leader().ok_or("no leader")?;
         let after = instance.replica.status().map_or(0, |status| status.core_term);
-        // One election takes one term; the rest were ties.
+        // A successful election uses one term. Additional terms were split votes.
         terms += after.saturating_sub(before + 1);
         world.start(leader).await;
     }
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
-    Ok(format!("{CRASHES} elections, {terms} ties, the longest took {slowest:?}"))
+    Ok(format!("{CRASHES} elections, {terms} split votes, longest failover {slowest:?}"))
 }

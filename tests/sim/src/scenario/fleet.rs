@@ -1,5 +1,6 @@
-//! One manager and hundreds of agents that crash, fall silent, report late and repeat themselves, with an operator who wants
-//! much. The laws on tasks hold all the time. After healing every service runs as its spec asks, because there is room for all.
+//! One manager, an operator with a constrained workload, and hundreds of agents that crash, disconnect and send late or
+//! duplicate reports. The task invariants must hold throughout. Capacity is sufficient, so every service must match its
+//! spec after healing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::membership;
 use crate::operator::{self, Workload};
 use crate::world::{Settings, World};
 
-/// Workers, by seed.
+/// Range for the number of workers, selected by the seed.
 const AGENTS: std::ops::Range<u64> = 60..200;
 const ZONES: u64 = 3;
 
@@ -55,20 +56,20 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     world.start(0).await;
     world.set_faults_enabled(false);
     stop.cancel();
-    operator.await.map_err(|e| format!("the operator ended: {e}"))?;
+    operator.await.map_err(|e| format!("operator task failed: {e}"))?;
     let (converged, tasks) = wait_converged(&world).await?;
     [supervisor, checker].iter().for_each(|task| task.abort());
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
-    Ok(format!("{tasks} tasks run on {agents} nodes after {converged:?}"))
+    Ok(format!("{tasks} tasks running on {agents} nodes after {converged:?}"))
 }
 
 fn name(number: u64) -> String {
     format!("w{number:03}")
 }
 
-/// Half of them with an SSD, and room for more than anybody asks.
+/// Returns a worker with ample resources. Every second worker has an SSD.
 fn worker(number: u64) -> Node {
     let mut node = node(&name(number));
     let spec = node.spec.get_or_insert_default();
@@ -82,7 +83,7 @@ fn worker(number: u64) -> Node {
     node
 }
 
-/// The manager dies now and then, and comes back to what is on its disk.
+/// Crashes and restarts the manager at random intervals.
 async fn crash_repeatedly(world: &Arc<World>) {
     loop {
         sleep(world.millis(1_500..8_000)).await;
@@ -92,7 +93,7 @@ async fn crash_repeatedly(world: &Arc<World>) {
     }
 }
 
-/// Holds every commit against the laws.
+/// Checks the invariants after every commit.
 async fn check_commits(world: Arc<World>) {
     loop {
         let Some(instance) = world.instance(0) else {

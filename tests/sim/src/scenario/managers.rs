@@ -1,5 +1,5 @@
-//! Whole managers: every host runs all that a leader runs, agents register with whoever leads, and an operator uses the API.
-//! After healing every service must run as its spec asks.
+//! Full managers: every host runs the leader services, agents register with the current leader, and an operator uses the
+//! API. Every service must match its spec after healing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
 const AGENTS: [&str; 3] = ["w1", "w2", "w3"];
-/// Until all services run: nodes that fell silent come back, restarts wait five seconds, updates
-/// watch each task for as long.
+/// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the five-second restart
+/// delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub fn settings(seed: u64) -> Settings {
-    // A second apart, as clocks that are kept are.
+    // Synchronized clocks differ by at most a second.
     let skew = Duration::from_secs(1);
     Settings { managers: true, skew, ..chaos::settings(seed) }
 }
@@ -50,20 +50,20 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     sleep(Duration::from_secs(options.storm_secs)).await;
     world.set_faults_enabled(false);
     stop_faults.cancel();
-    faults.await.map_err(|e| format!("the faults ended: {e}"))?;
+    faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
     let progress = chaos::heal(&world, &Arc::new(Recorder::default())).await?;
     stop.cancel();
-    operator.await.map_err(|e| format!("the operator ended: {e}"))?;
+    operator.await.map_err(|e| format!("operator task failed: {e}"))?;
     let (converged, tasks) = wait_converged(&world).await?;
     supervisor.abort();
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
     chaos::wait_converged(&world).await?;
-    Ok(format!("progress after {progress:?}, {tasks} tasks run after {converged:?}"))
+    Ok(format!("progress after {progress:?}, {tasks} tasks running after {converged:?}"))
 }
 
-/// Adds the workers, as if they had joined with a token.
+/// Creates the worker nodes in the store, as if they had joined with a token.
 pub async fn add_workers(
     world: &Arc<World>,
     nodes: impl IntoIterator<Item = Node>,
@@ -71,7 +71,7 @@ pub async fn add_workers(
     while world.leader().is_none_or(|(_, instance)| !instance.leader_state.borrow().is_known()) {
         sleep(Duration::from_millis(50)).await;
     }
-    let (host, instance) = world.leader().ok_or("nobody leads")?;
+    let (host, instance) = world.leader().ok_or("no leader")?;
     let nodes: Vec<Node> = nodes.into_iter().collect();
     let store = instance.replica.store();
     let joined = store.transact(world.now_ns(host), |tx| {
@@ -80,7 +80,7 @@ pub async fn add_workers(
     joined.await.map_err(|e: StoreError| e.to_string())
 }
 
-/// A worker that says nothing of itself.
+/// Returns a worker node with a minimal description.
 pub fn node(id: &str) -> Node {
     let spec = NodeSpec {
         annotations: Some(Annotations::default()),
@@ -98,7 +98,7 @@ pub fn node(id: &str) -> Node {
     }
 }
 
-/// A manager that gives up is started again, as the host's service manager does.
+/// Restarts failed managers, like the host's service manager.
 pub async fn supervise(world: Arc<World>) {
     loop {
         let host = world.next_failed_host().await;
@@ -108,7 +108,7 @@ pub async fn supervise(world: Arc<World>) {
     }
 }
 
-/// Waits until every service runs as it is to; how long that took, and how many tasks run.
+/// Waits until every service matches its spec. Returns the elapsed time and the number of running tasks.
 pub async fn wait_converged(world: &Arc<World>) -> Result<(Duration, usize), String> {
     let start = Instant::now();
     loop {
@@ -117,7 +117,7 @@ pub async fn wait_converged(world: &Arc<World>) -> Result<(Duration, usize), Str
                 Ok(()) => check_services(&instance.replica.store().view()),
                 Err(error) => Err(error.to_string()),
             },
-            None => Err("nobody leads".to_owned()),
+            None => Err("no leader".to_owned()),
         };
         match outcome {
             Ok(tasks) => return Ok((start.elapsed(), tasks)),
@@ -147,7 +147,7 @@ fn check_services(view: &View) -> Result<usize, String> {
         let is_converged = tasks.len() as u64 == expected && running == tasks.len();
         if !is_converged || slots.len() != tasks.len() {
             return Err(format!(
-                "{} is to run {expected} tasks: {} are to run, {running} do, in slots {slots:?}",
+                "{} expects {expected} tasks: {} desired, {running} running, in slots {slots:?}",
                 service.id,
                 tasks.len()
             ));
@@ -158,7 +158,7 @@ fn check_services(view: &View) -> Result<usize, String> {
         view.get::<Service>(&task.service_id).is_none() && task.state() <= TaskState::Running
     };
     match view.all::<Task>().find(orphan) {
-        Some(task) => Err(format!("{} runs for a service that is gone", task.id)),
+        Some(task) => Err(format!("task {} of a removed service is still running", task.id)),
         None => Ok(count),
     }
 }

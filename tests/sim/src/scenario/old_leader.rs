@@ -1,5 +1,5 @@
-//! Five voters; the leader reaches only the bridge, which with two others is a quorum; the fifth is
-//! alone. The leader cannot commit, and must not keep the bridge from electing another.
+//! Five voters: the leader can reach only a bridge node, the bridge forms a quorum with two other voters, and the fifth
+//! is isolated. The leader cannot commit and must not prevent the bridge from electing a new leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::membership;
 use crate::scenario::chaos;
 use crate::world::World;
 
-/// In which the connected quorum must acknowledge a write: the old leader notices that it has lost
-/// its quorum, its lease at the bridge runs out, and an election or two.
+/// Maximum time for the connected quorum to acknowledge a write. Allows for the old leader to detect quorum loss, its
+/// lease at the bridge to expire, and one or two elections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
@@ -21,21 +21,21 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let recorder = Arc::new(Recorder::default());
     let mut client = Client::new(&world, &recorder, 1);
     client.wait_for_write(WRITE_TIMEOUT).await?;
-    let (old, _) = world.leader().ok_or("nobody leads")?;
+    let (old, _) = world.leader().ok_or("no leader")?;
     let followers: Vec<usize> = (0..5).filter(|host| *host != old).collect();
-    let [bridge, a, b, isolated] = followers[..] else { return Err("there are not five".into()) };
+    let [bridge, a, b, isolated] = followers[..] else { return Err("expected five hosts".into()) };
     {
         let mut conditions = world.conditions();
         conditions.partition(&[old], &[a, b, isolated]);
         conditions.partition(&[isolated], &[a, b, bridge]);
     }
-    world.trace.record("the old leader reaches only the bridge");
+    world.trace.record("old leader can reach only the bridge");
     let progress = client.wait_for_write(WRITE_TIMEOUT).await?;
-    let (leader, _) = world.leader().ok_or("nobody leads")?;
+    let (leader, _) = world.leader().ok_or("no leader")?;
     if leader == old {
         return Err("a leader without a quorum acknowledged a write".into());
     }
-    // It stays so as long as the links are down.
+    // Progress must continue while the partition lasts.
     sleep(Duration::from_secs(5)).await;
     let later = client.wait_for_write(WRITE_TIMEOUT).await?;
     chaos::heal(&world, &recorder).await?;

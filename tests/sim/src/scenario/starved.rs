@@ -1,5 +1,5 @@
-//! Managers that get too little processor time: all they do is late. They keep their leader, and replace it when it dies, if
-//! not as quickly as managers that keep up.
+//! CPU-starved managers, with all work delayed. They must keep their leader and replace it after a crash, although more
+//! slowly than healthy managers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::membership;
 use crate::scenario::chaos;
 use crate::world::{Settings, World};
 
-/// How long they are starved.
+/// Duration of the starvation.
 const STARVATION_PERIOD: Duration = Duration::from_secs(60);
-/// How often leadership may end meanwhile.
+/// Maximum number of leadership losses during starvation.
 const MAX_LOSSES: u32 = 1;
-/// Until a dead leader is replaced by managers that keep up, and by starved ones.
+/// Maximum failover time for healthy and for starved managers.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const STARVED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often all hosts stand still at once, as the machine under them does: the share of their changes of pace.
+/// Probability per delay change that all hosts stall simultaneously, as when their shared machine pauses.
 const STALL_PROBABILITY: f64 = 0.01;
 
 pub fn settings(_seed: u64) -> Settings {
@@ -40,19 +40,19 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let starvation = tokio::spawn(starve(Arc::clone(&world), stop_starving.clone()));
     let losses = count_leader_losses(&world, STARVATION_PERIOD).await;
     if losses > MAX_LOSSES {
-        return Err(format!("steady leader: starved managers lost it {losses} times"));
+        return Err(format!("stable leader: starved managers lost leadership {losses} times"));
     }
     let starved = measure_failover(&world, STARVED_FAILOVER_TIMEOUT).await?;
     stop_starving.cancel();
-    starvation.await.map_err(|e| format!("the hunger ended: {e}"))?;
+    starvation.await.map_err(|e| format!("starvation task failed: {e}"))?;
     stop.cancel();
-    clients.await.map_err(|e| format!("a client ended: {e}"))?;
+    clients.await.map_err(|e| format!("client task failed: {e}"))?;
     chaos::wait_converged(&world).await?;
     recorder.check()?;
-    Ok(format!("lost {losses} times; dead ones replaced after {first:?} and {starved:?}"))
+    Ok(format!("leadership lost {losses} times; failovers took {first:?} and {starved:?}"))
 }
 
-/// How often a leader stops counting as one within this time. Nobody dies.
+/// Counts leadership losses during `duration`, without crashing any host.
 pub async fn count_leader_losses(world: &World, duration: Duration) -> u32 {
     let end = Instant::now() + duration;
     let (mut leader, mut losses) = (None, 0);
@@ -69,17 +69,17 @@ pub async fn count_leader_losses(world: &World, duration: Duration) -> u32 {
     losses
 }
 
-/// Kills the leader; how long it takes until there is another.
+/// Crashes the leader and returns the time until a new leader is elected.
 async fn measure_failover(world: &Arc<World>, timeout: Duration) -> Result<Duration, String> {
     while world.leader().is_none() {
         sleep(Duration::from_millis(10)).await;
     }
-    let (dead, _) = world.leader().ok_or("nobody leads")?;
+    let (dead, _) = world.leader().ok_or("no leader")?;
     world.crash(dead);
     let killed = Instant::now();
     while world.leader().is_none() {
         if killed.elapsed() > timeout {
-            return Err(format!("progress: a dead leader was not replaced within {timeout:?}"));
+            return Err(format!("progress: no new leader was elected within {timeout:?}"));
         }
         sleep(Duration::from_millis(10)).await;
     }
@@ -88,7 +88,7 @@ async fn measure_failover(world: &Arc<World>, timeout: Duration) -> Result<Durat
     Ok(elapsed)
 }
 
-/// Has every host late by ever different times, until they are fed.
+/// Applies changing random delays to every host until `stop_starving` is cancelled.
 async fn starve(world: Arc<World>, stop_starving: CancellationToken) {
     while !stop_starving.is_cancelled() {
         let stall = world.chance(STALL_PROBABILITY).then(|| world.millis(1500..3000));
@@ -100,7 +100,7 @@ async fn starve(world: Arc<World>, stop_starving: CancellationToken) {
     (0..world.settings.hosts).for_each(|host| world.set_cpu_delay(host, Duration::ZERO));
 }
 
-/// Mostly a little, at times much.
+/// Returns a delay that is usually short and occasionally long.
 fn random_delay(world: &World) -> Duration {
     match world.with_rng(|rng| rng.random_range(0..20)) {
         0 => world.millis(400..900),

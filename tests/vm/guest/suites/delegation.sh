@@ -3,11 +3,11 @@
 
 mkdir -p $CGROUPS/delegated
 sleep 10000 &
-bystander=$!
-echo $bystander >$CGROUPS/delegated/cgroup.procs
+other_pid=$!
+echo $other_pid >$CGROUPS/delegated/cgroup.procs
 start_daemon delegated --cgroup-parent delegated/containers
 check "the daemon moves to a leaf" equals delegated/daemon "$(cgroup_of $swarmd)"
-check "other processes move with it" equals delegated/daemon "$(cgroup_of $bystander)"
+check "other processes move with it" equals delegated/daemon "$(cgroup_of $other_pid)"
 init_cluster
 create_service web --limit-memory 64M busybox sleep 1000
 require "the service runs" within 90 is_running web
@@ -18,14 +18,14 @@ check "the service is removed" swarmctl service rm web
 check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/delegated/containers
 leave_cluster
 
-# Processes in a cgroup that the daemon was not started in are not the daemon's to move.
+# The daemon must not move processes out of a cgroup that it was not started in.
 mkdir -p $CGROUPS/occupied
-echo $bystander >$CGROUPS/occupied/cgroup.procs
+echo $other_pid >$CGROUPS/occupied/cgroup.procs
 start_daemon separate --cgroup-parent occupied/containers
 init_cluster
 create_service web busybox sleep 1000
 check "a parent cgroup with other processes is rejected" \
     within 60 prints "has processes of its own" swarmctl service ps --no-trunc web
-check "those processes are not moved" equals occupied "$(cgroup_of $bystander)"
-kill $bystander
+check "the other processes are not moved" equals occupied "$(cgroup_of $other_pid)"
+kill $other_pid
 leave_cluster

@@ -26,7 +26,7 @@ check "memory.max" file_equals 67108864 "$container/memory.max"
 check "memory.swap.max" file_equals 67108864 "$container/memory.swap.max"
 check "cpu.max" file_equals "50000 100000" "$container/cpu.max"
 check "pids.max" file_equals 50 "$container/pids.max"
-check "the daemon stays in its cgroup" equals $UNIT "$(cgroup_of $swarmd)"
+check "the daemon remains in its cgroup" equals $UNIT "$(cgroup_of $swarmd)"
 
 require "the script finishes" within 20 has_logged web "script finished"
 log=$(swarmctl service logs --raw web 2>&1)
@@ -34,7 +34,7 @@ check "the container has a cgroup namespace" has_line 0::/ "$log"
 check "the container reads its limit" has_line 67108864 "$log"
 check "the container cannot raise its limit" has_line "limit is read-only" "$log"
 check "the container cannot create cgroups" has_line "mkdir denied" "$log"
-check "the container cannot see the host's cgroups" has_line "host cgroups hidden" "$log"
+check "the container cannot list the host's cgroups" has_line "host cgroups hidden" "$log"
 check "the container cannot open host devices" has_line "device denied" "$log"
 check "the container can open default devices" has_line 4321 "$log"
 check "the health check runs in the container's cgroup" \
@@ -58,7 +58,7 @@ create_service nested --cap-add SYS_ADMIN --health-cmd 'touch /tmp/health' --hea
         { sleep 1000 & echo $! >/g/a/b/cgroup.procs; } && echo cgroups created
         while :; do sleep 1; done'
 check "a container creates child cgroups" within 60 has_logged nested "cgroups created"
-check "the child cgroups are beneath its own" contains /a/b "$(child_cgroups $CGROUPS/swarmd)"
+check "the child cgroups are nested in the container's cgroup" contains /a/b "$(child_cgroups $CGROUPS/swarmd)"
 nested_pid=$(head -n 1 $CGROUPS/swarmd/*/first/cgroup.procs)
 require "the main process moved to a child cgroup" process_exists "$nested_pid"
 rm -f "/proc/$nested_pid/root/tmp/health"

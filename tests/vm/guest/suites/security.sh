@@ -1,4 +1,4 @@
-# Attacks on the trust boundaries of SECURITY.md whose defence depends on the kernel or on cgroups.
+# Tests the trust boundaries in SECURITY.md that are enforced by the kernel or by cgroups.
 
 CANARY=/tmp/canary
 export SWARM_CONFIG=/tmp/swarmctl-config

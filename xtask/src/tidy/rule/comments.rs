@@ -1,9 +1,9 @@
-//! A doc comment can be understood alone: it has more than one word, and does not continue the comment above it.
+//! Doc comments must be self-contained: longer than one word, and not a continuation of the previous comment.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// What the command line shows of an item: there, one noun may be enough.
+/// Attributes that mark a doc comment as CLI help, where a single word is acceptable.
 const HELP: [&str; 2] = ["#[arg", "#[command"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
@@ -20,15 +20,15 @@ pub fn check(source: &Source) -> Vec<Violation> {
         let Some(text) = line.strip_prefix("///").filter(|_| is_first_line) else { continue };
         let next = lines.get(index + 1).copied().unwrap_or_default();
         if text.trim().starts_with(char::is_lowercase) {
-            report(index + 1, "begin a sentence that stands alone, with a capital letter");
+            report(index + 1, "doc comment must start a new sentence with a capital letter");
         } else if is_one_word(text) && !next.starts_with("///") && !is_help(next) {
-            report(index + 1, "delete the comment, or say what the name does not");
+            report(index + 1, "one-word doc comment: remove it or add information");
         }
     }
     violations
 }
 
-/// An example in backticks says more than the word that it is.
+/// Returns whether the text is a single word. An example in backticks is exempt.
 fn is_one_word(text: &str) -> bool {
     text.split_whitespace().count() < 2 && !text.trim().starts_with('`')
 }

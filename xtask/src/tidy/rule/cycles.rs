@@ -1,19 +1,19 @@
-//! Modules beside each other do not import from each other in a circle. Items that two of them need belong in a third one.
+//! Sibling modules must not have cyclic imports. Shared items belong in a third module.
 //!
-//! An import counts for the two siblings above its ends: if `a/x.rs` uses `b::y::Z`, then `a` imports from `b`.
+//! An import is attributed to the sibling ancestors of both ends: if `a/x.rs` uses `b::y::Z`, then `a` imports from `b`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::tidy::source::{Reference, Source};
 use crate::tidy::violation::Violation;
 
-/// A program that lies among the tests.
+/// The simulator is checked like production code, although it is under `tests`.
 const SIMULATOR: &str = "tests/sim/src/";
 
-/// The folder of a crate, then the names of modules down to this one.
+/// Module path: the crate directory, followed by the module names.
 type Module<'a> = Vec<&'a str>;
 
-/// From which siblings each module imports, and where it first does.
+/// For each module, the siblings that it imports and the location of the first import.
 type Imports<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, String>>;
 
 pub fn check(sources: &[Source]) -> Vec<Violation> {
@@ -32,7 +32,7 @@ pub fn check(sources: &[Source]) -> Vec<Violation> {
             path: source.path.clone(),
             line: 0,
             rule: "cycles",
-            message: format!("imports go in a circle, {names}, from {location}"),
+            message: format!("import cycle: {names}, at {location}"),
         });
     }
     violations
@@ -43,7 +43,7 @@ fn is_production(source: &Source) -> bool {
     inside.map_or(!source.is_test, |module| !module.contains("tests"))
 }
 
-/// None for what is no module of a crate's library or main program.
+/// Returns the module path of a file, or `None` if it is not part of a crate's library or main binary.
 fn module(path: &str) -> Option<Module<'_>> {
     let (dir, inside) = path.split_once("/src/")?;
     let mut module = vec![dir];
@@ -61,7 +61,7 @@ fn imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
             let target = target(module, reference);
             let common = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             let (Some(from), Some(to)) = (module.get(..=common), target.get(..=common)) else {
-                // One lies within the other.
+                // One module is an ancestor of the other.
                 continue;
             };
             if modules.contains_key(to) {
@@ -74,7 +74,7 @@ fn imports<'a>(modules: &BTreeMap<Module<'a>, &'a Source>) -> Imports<'a> {
     imports
 }
 
-/// The path from the root of the crate.
+/// Resolves a reference to a path from the crate root.
 fn target<'a>(module: &Module<'a>, reference: &'a Reference) -> Module<'a> {
     let mut target = module.clone();
     for segment in &reference.segments {
@@ -87,7 +87,7 @@ fn target<'a>(module: &Module<'a>, reference: &'a Reference) -> Module<'a> {
     target
 }
 
-/// The shortest way along imports from a module back to itself, without the return.
+/// Returns the shortest import cycle through `start`, without repeating `start` at the end.
 fn find_cycle<'a>(imports: &Imports<'a>, start: &Module<'a>) -> Option<Vec<Module<'a>>> {
     let mut paths = VecDeque::from([vec![start.clone()]]);
     let mut visited = BTreeSet::new();
@@ -128,10 +128,10 @@ mod tests {
             ("node.rs", "fn f(task: &crate::task::Task) {}"),
         ]);
         let paths = [
-            "node → task → node, from crates/a/src/node.rs:1",
-            "task → node → task, from crates/a/src/task/slot.rs:1",
+            "node → task → node, at crates/a/src/node.rs:1",
+            "task → node → task, at crates/a/src/task/slot.rs:1",
         ];
-        assert_eq!(violations, paths.map(|path| format!("imports go in a circle, {path}")));
+        assert_eq!(violations, paths.map(|path| format!("import cycle: {path}")));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `ARCHITECTURE.md` names every crate, and all commands in documents exist.
+//! `ARCHITECTURE.md` must list every crate, and all commands in the documentation must exist.
 
 use crate::tidy::tree::{TextFile, Tree};
 use crate::tidy::violation::Violation;
@@ -6,9 +6,9 @@ use crate::workspace::Package;
 
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
 const CLI_SRC: &str = "crates/ctl/src";
-/// Documents whose examples are checked.
+/// Documents with examples to check.
 const CHECKED_DOCS: [&str; 3] = ["README.md", "deploy/demo/README.md", ARCHITECTURE];
-/// Commands without a file of their own.
+/// Commands that have no source file.
 const BUILTIN_COMMANDS: [&str; 2] = ["version", "help"];
 
 pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
@@ -22,7 +22,7 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     violations
 }
 
-/// Crates that `ARCHITECTURE.md` does not name.
+/// Reports crates that are missing from `ARCHITECTURE.md`.
 fn unlisted_crates(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     let map = tree.file(ARCHITECTURE).map(|file| file.text.as_str()).unwrap_or_default();
     let missing = packages.iter().filter(|package| !map.contains(&format!("`{}`", package.dir)));
@@ -30,12 +30,12 @@ fn unlisted_crates(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
         path: ARCHITECTURE.into(),
         line: 0,
         rule: "docs",
-        message: format!("the code map lacks `{}` ({})", package.dir, package.name),
+        message: format!("code map is missing `{}` ({})", package.dir, package.name),
     };
     missing.map(report).collect()
 }
 
-/// Examples in code blocks with a command that does not exist.
+/// Reports unknown commands in code blocks.
 fn unknown_commands(file: &TextFile, commands: &Commands<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut in_block = false;
@@ -50,14 +50,14 @@ fn unknown_commands(file: &TextFile, commands: &Commands<'_>) -> Vec<Violation> 
                 path: file.path.clone(),
                 line: index + 1,
                 rule: "docs",
-                message: format!("swarmctl has no command {}", args.join(" ")),
+                message: format!("unknown swarmctl command: {}", args.join(" ")),
             });
         }
     }
     violations
 }
 
-/// The words after `swarmctl` up to the first flag or argument.
+/// Returns up to two words after `swarmctl`, stopping at the first flag or argument.
 fn command_words(line: &str) -> Option<Vec<String>> {
     let line = line.strip_prefix("$ ").unwrap_or(line);
     let rest = line.split_once("swarmctl ").filter(|(before, _)| is_start(before))?.1;
@@ -66,20 +66,21 @@ fn command_words(line: &str) -> Option<Vec<String>> {
     Some(args.take(2).map(str::to_owned).collect())
 }
 
-/// Whether a command may begin after this text.
+/// Returns whether a command can start after this text.
 fn is_start(before: &str) -> bool {
     let before = before.trim_end();
     before.is_empty()
         || ["/", "do", "$(", "|", "--", "--release/"].iter().any(|e| before.ends_with(e))
 }
 
-/// The client's commands: variants of the enum that each noun's file declares.
+/// CLI commands, looked up as enum variants in the source file of each command group.
 struct Commands<'a> {
     tree: &'a Tree,
 }
 
 impl Commands<'_> {
-    /// `node ls` is `Ls(…)` in `node.rs`; `init` is `Init(…)` in `cluster.rs`; `login` is `Login(LoginFlags)` in `cli.rs`.
+    /// Returns whether a command exists. For example, `node ls` is `Ls(…)` in `node.rs`, `init` is `Init(…)` in
+    /// `cluster.rs`, and `login` is `Login(LoginFlags)` in `cli.rs`.
     fn has(&self, args: &[String]) -> bool {
         match args {
             [] => true,
@@ -89,7 +90,7 @@ impl Commands<'_> {
         }
     }
 
-    /// Whether a command of the first level has flags instead of verbs.
+    /// Returns whether `name` is a top-level command with flags instead of subcommands.
     fn is_leaf_command(&self, name: &str) -> bool {
         let (name, flags) = (variant(name), format!("{}Flags", variant(name)));
         let path = format!("{CLI_SRC}/cli.rs");
@@ -104,7 +105,7 @@ impl Commands<'_> {
     }
 }
 
-/// `join-token` is `JoinToken`.
+/// Converts a command name to its variant name, such as `join-token` to `JoinToken`.
 fn variant(verb: &str) -> String {
     let mut name = String::new();
     for part in verb.split('-') {
@@ -131,7 +132,7 @@ mod tests {
         let tree = tree(&[("ARCHITECTURE.md", "| `crates/api` | types |")]);
         let violations = check(&tree, &[package("swarm-api", &[]), package("swarm-dns", &[])]);
         assert_eq!(violations.len(), 1);
-        assert_eq!(violations[0].message, "the code map lacks `crates/dns` (swarm-dns)");
+        assert_eq!(violations[0].message, "code map is missing `crates/dns` (swarm-dns)");
     }
 
     #[test]
@@ -145,6 +146,6 @@ mod tests {
         ];
         let violations = check(&tree(&files), &[]);
         assert_eq!(super::super::fixture::lines(&violations), [5]);
-        assert_eq!(violations[0].message, "swarmctl has no command node fly");
+        assert_eq!(violations[0].message, "unknown swarmctl command: node fly");
     }
 }

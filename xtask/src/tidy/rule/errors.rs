@@ -1,4 +1,4 @@
-//! Messages of errors follow a colon, so they begin with a small letter and end without a full stop.
+//! Error messages are printed after a colon, so they must start in lowercase and have no trailing period.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
@@ -15,16 +15,16 @@ pub fn check(source: &Source) -> Vec<Violation> {
             });
         };
         if is_capitalized(&error.text) {
-            report("begin an error's message with a small letter");
+            report("error message must start with a lowercase letter");
         }
         if error.text.ends_with('.') && !error.text.ends_with("..") {
-            report("end an error's message without a full stop");
+            report("error message must not end with a period");
         }
     }
     violations
 }
 
-/// Abbreviations keep their capitals.
+/// Returns whether the first word is capitalized. Acronyms are exempt.
 fn is_capitalized(text: &str) -> bool {
     let mut letters = text.chars();
     let first = letters.next().is_some_and(char::is_uppercase);

@@ -1,10 +1,10 @@
-//! The crates of the project that each crate may use. This is the architecture.
+//! Allowed dependencies between workspace crates. This table defines the architecture.
 
 use super::manifest;
 use crate::tidy::violation::Violation;
 use crate::workspace::Package;
 
-/// Every package with the packages of the project that it may use.
+/// Each package and the workspace packages that it may depend on.
 const TABLE: &[(&str, &[&str])] = &[
     ("swarm-api", &[]),
     ("swarm-budget", &[]),
@@ -69,7 +69,7 @@ const MANAGER: &[&str] =
 const AGENT: &[&str] =
     &["swarm-api", "swarm-ca", "swarm-engine", "swarm-overlay-net", "swarm-dns", "swarm-disk"];
 
-/// Whatever reads what strangers write.
+/// Crates that parse untrusted input.
 const FUZZ: &[&str] = &[
     "swarm-api",
     "swarm-budget",
@@ -83,7 +83,7 @@ const FUZZ: &[&str] = &[
     "swarm-wireguard",
 ];
 
-/// The composition root: all but the client's side.
+/// The composition root may use all crates except the client-side ones.
 const NODE: &[&str] = &[
     "swarm-api",
     "swarm-budget",
@@ -136,14 +136,14 @@ fn check_one(package: &Package, packages: &[Package]) -> Vec<Violation> {
     let name = package.name.as_str();
     let report = |message| Violation { path: manifest(package), line: 0, rule: "imports", message };
     let Some((_, allowed)) = TABLE.iter().find(|(entry, _)| *entry == name) else {
-        return vec![report(format!("{name} has no row in the table of imports"))];
+        return vec![report(format!("{name} is missing from the import table"))];
     };
     let internal =
         package.dependencies.iter().filter(|d| packages.iter().any(|p| p.name == d.name));
     let forbidden = internal.filter(|d| !allowed.contains(&d.name.as_str()) && d.name != name);
-    let list = if allowed.is_empty() { "none of ours".to_owned() } else { allowed.join(", ") };
+    let list = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
     let message = |d: &crate::workspace::Dependency| {
-        format!("{name} may not use {}: allowed are {list}", d.name)
+        format!("{name} may not use {}; allowed: {list}", d.name)
     };
     forbidden.map(|dependency| report(message(dependency))).collect()
 }
@@ -166,13 +166,13 @@ mod tests {
         ];
         assert_eq!(
             messages(&packages),
-            ["swarm-raft-store may not use swarm-scheduler: allowed are swarm-api, swarm-disk"]
+            ["swarm-raft-store may not use swarm-scheduler; allowed: swarm-api, swarm-disk"]
         );
     }
 
     #[test]
     fn reports_crate_missing_from_table() {
         let violations = messages(&[package("swarm-extra", &[])]);
-        assert_eq!(violations, ["swarm-extra has no row in the table of imports"]);
+        assert_eq!(violations, ["swarm-extra is missing from the import table"]);
     }
 }

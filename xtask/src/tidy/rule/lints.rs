@@ -1,4 +1,4 @@
-//! A lint is only allowed with a reason.
+//! Every lint suppression must have a reason.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
@@ -9,7 +9,10 @@ pub fn check(source: &Source) -> Vec<Violation> {
         path: source.path.clone(),
         line: lint.lines.first,
         rule: "lints",
-        message: format!("say why {} is lifted: reason = \"…\"", lint.lints.trim_end_matches(',')),
+        message: format!(
+            "suppression of {} requires reason = \"…\"",
+            lint.lints.trim_end_matches(',')
+        ),
     };
     bare.map(report).collect()
 }
@@ -25,6 +28,6 @@ mod tests {
             "#[allow(dead_code)]\nfn f() {}\n#[expect(dead_code, reason = \"x\")]\nfn g() {}";
         let violations = check(&source(text));
         assert_eq!(lines(&violations), [1]);
-        assert_eq!(violations[0].message, "say why dead_code is lifted: reason = \"…\"");
+        assert_eq!(violations[0].message, "suppression of dead_code requires reason = \"…\"");
     }
 }

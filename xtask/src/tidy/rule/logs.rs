@@ -1,11 +1,11 @@
-//! A log line says what has happened or failed, and to what: "could not write the task ledger" in place of "write ledger".
+//! Log messages must describe an event or failure and its object: "failed to write task store" instead of "write store".
 
 use crate::tidy::source::{Source, Token};
 use crate::tidy::violation::Violation;
 
-/// The macros of `tracing` that write a line.
+/// The `tracing` event macros.
 const MACROS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
-/// Verbs that make a line an order if it begins with them. Verbs whose past tense looks the same are not among them.
+/// Verbs that make a message imperative if it starts with one. Verbs with an identical past tense are omitted.
 const IMPERATIVE_VERBS: &[&str] = &[
     "accept", "add", "apply", "ask", "attach", "bind", "build", "change", "check", "clean",
     "close", "commit", "connect", "copy", "create", "decode", "delete", "detach", "drop", "end",
@@ -31,14 +31,14 @@ pub fn check(source: &Source) -> Vec<Violation> {
                 path: source.path.clone(),
                 line: message.line,
                 rule: "logs",
-                message: "say what has happened or failed, and to what".into(),
+                message: "log message must describe an event or failure and its object".into(),
             });
         }
     }
     violations
 }
 
-/// The message in the brackets of a macro: the last text that is not the value of a field.
+/// Returns a macro's message: the last string literal that is not a field value.
 fn message(tokens: &[Token]) -> Option<&Token> {
     let (mut depth, mut before, mut message) = (1, "", None);
     for token in tokens {

@@ -1,9 +1,9 @@
-//! No comment leaves work for later. Features that do not exist are refused with a clear error.
+//! Forbids markers for unfinished work. Unsupported features must be rejected with a clear error instead.
 
 use crate::tidy::tree::TextFile;
 use crate::tidy::violation::Violation;
 
-/// Marks of unfinished work, in two parts as this file is checked too.
+/// Forbidden markers, split in two because this file is also checked.
 const MARKERS: [&str; 3] = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("HA", "CK:")];
 
 pub fn check(file: &TextFile) -> Vec<Violation> {
@@ -13,8 +13,8 @@ pub fn check(file: &TextFile) -> Vec<Violation> {
             violations.push(Violation {
                 path: file.path.clone(),
                 line: index + 1,
-                rule: "marks",
-                message: format!("do it, or open an issue, in place of {marker}"),
+                rule: "markers",
+                message: format!("found {marker}: finish the work or open an issue"),
             });
         }
     }

@@ -1,12 +1,12 @@
-//! Programs compare values and not texts of messages, as an improved message must not change what a program does.
+//! Code must not branch on message text, so that rewording a message cannot change behavior.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Calls that return the text of an error or of a state.
+/// Token sequences that yield the text of an error or status.
 const TEXT_ACCESSORS: [&[&str]; 3] =
     [&["message", "(", ")"], &["message"], &["to_string", "(", ")"]];
-/// Calls that compare texts.
+/// Token sequences that match against a string.
 const MATCHERS: [&[&str]; 4] = [
     &[".", "contains", "("],
     &[".", "starts_with", "("],
@@ -26,8 +26,7 @@ pub fn check(source: &Source) -> Vec<Violation> {
         path: source.path.clone(),
         line,
         rule: "messages",
-        message: "decide by a value, such as a code or a reason, in place of a message's words"
-            .into(),
+        message: "match on a value, such as a code or reason, instead of the message text".into(),
     };
     violations.into_iter().map(report).collect()
 }

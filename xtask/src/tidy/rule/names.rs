@@ -1,9 +1,9 @@
-//! Modules have a doc comment and a noun as their name, and none is a `mod.rs`.
+//! Modules must have a doc comment and a descriptive name, and must not use `mod.rs`.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Names that say nothing about a module.
+/// Module names that are too generic.
 const GENERIC_NAMES: &[&str] = &["utils", "util", "common", "helpers", "helper", "misc", "shared"];
 
 pub fn check(source: &Source) -> Vec<Violation> {
@@ -11,16 +11,21 @@ pub fn check(source: &Source) -> Vec<Violation> {
     let mut report = |line, rule, message| {
         violations.push(Violation { path: source.path.clone(), line, rule, message });
     };
-    // What `foo/tests.rs` is for, its place says.
+    // The purpose of `foo/tests.rs` is evident from its path.
     if !source.outline.has_module_doc && !source.path.ends_with("/tests.rs") {
-        report(1, "module-doc", "begin with //!: what it is for and what it promises".into());
+        report(
+            1,
+            "module-doc",
+            "missing //! comment with the module's purpose and guarantees".into(),
+        );
     }
     if source.path.ends_with("/mod.rs") {
-        report(0, "names", "use foo.rs beside foo/ in place of foo/mod.rs".into());
+        report(0, "names", "use foo.rs instead of foo/mod.rs".into());
     }
     for module in &source.outline.modules {
         if GENERIC_NAMES.contains(&module.name.as_str()) {
-            let message = format!("{} says nothing: name the one noun it is about", module.name);
+            let message =
+                format!("module name {} is too generic: use a specific noun", module.name);
             report(module.line, "names", message);
         }
     }

@@ -1,9 +1,9 @@
-//! Only tests may panic, and code that names the invariant behind it.
+//! Panics are allowed only in tests, or with a documented invariant.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Methods that may panic, with the lint whose exception allows them.
+/// Methods that can panic, and the lint that must be suppressed to use each.
 const METHODS: [(&str, &str); 2] =
     [("unwrap", "clippy::unwrap_used"), ("expect", "clippy::expect_used")];
 /// Macros that are forbidden everywhere, also in tests.
@@ -18,8 +18,8 @@ pub fn check(source: &Source) -> Vec<Violation> {
         for line in source.find_tokens(&[".", method, "("]) {
             if !source.in_test(line) && !source.suppresses(lint, line) {
                 let message = format!(
-                    "return an error in place of {method}(), or state the invariant with \
-                     #[expect({lint}, reason = \"…\")]"
+                    "return an error instead of calling {method}(), or document the invariant \
+                     with #[expect({lint}, reason = \"…\")]"
                 );
                 report(line, message);
             }
@@ -27,16 +27,19 @@ pub fn check(source: &Source) -> Vec<Violation> {
     }
     for line in source.find_tokens(&["panic", "!", "("]) {
         if !source.in_test(line) && !source.suppresses("clippy::panic", line) {
-            report(line, "return an error in place of panic!".into());
+            report(line, "return an error instead of calling panic!".into());
         }
     }
     for name in UNFINISHED {
         for line in source.find_tokens(&[name, "!", "("]) {
-            report(line, format!("{name}! is not for finished code"));
+            report(line, format!("{name}! is not allowed"));
         }
     }
     for &line in &source.outline.ignored {
-        report(line, "no test is ignored: skip it where it cannot run, with the reason".into());
+        report(
+            line,
+            "#[ignore] is not allowed: skip the test at run time and print the reason".into(),
+        );
     }
     violations
 }

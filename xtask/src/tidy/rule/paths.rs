@@ -1,12 +1,12 @@
-//! No file contains a path that exists only on one machine.
+//! Forbids machine-specific absolute paths.
 
 use crate::tidy::tree::TextFile;
 use crate::tidy::violation::Violation;
 
-/// Beginnings of such paths, in two parts as this file is checked too.
+/// Forbidden path prefixes, split in two because this file is also checked.
 const PREFIXES: [&str; 3] = [concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/home", "/")];
 
-/// What is in images is the same on all machines.
+/// Exempt directory. Paths inside images are identical on all machines.
 const DOCKERFILES_DIR: &str = "tests/e2e/dockerfiles/";
 
 pub fn check(file: &TextFile) -> Vec<Violation> {
@@ -20,14 +20,14 @@ pub fn check(file: &TextFile) -> Vec<Violation> {
                 path: file.path.clone(),
                 line: index + 1,
                 rule: "paths",
-                message: format!("{prefix} is a place of one machine"),
+                message: format!("{prefix} is a machine-specific path"),
             });
         }
     }
     violations
 }
 
-/// Whether an absolute path begins so: not one that goes on from something else.
+/// Returns whether `prefix` starts an absolute path, as opposed to continuing another path.
 fn has_absolute_path(line: &str, prefix: &str) -> bool {
     line.match_indices(prefix).any(|(start, _)| {
         let before = line[..start].chars().next_back();

@@ -1,10 +1,10 @@
-//! Code that makes decisions gets the time as an argument, and neither reads the clock nor waits. So tests can run whole
+//! Decision logic must take the time as an argument and must not read the clock or await. This lets tests run whole
 //! clusters in simulated time.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Folders of code that makes decisions.
+/// Directories that contain decision logic.
 const PURE: [&str; 2] = ["crates/scheduler/src/", "crates/compose/src/"];
 /// Types that read the clock.
 const CLOCKS: [&str; 2] = ["Instant", "SystemTime"];
@@ -21,13 +21,16 @@ pub fn check(source: &Source) -> Vec<Violation> {
     };
     for clock in CLOCKS {
         for line in source.find_tokens(&[clock, ":", ":", "now"]) {
-            report(line, format!("pass the time in: {clock}::now has no place in pure code"));
+            report(
+                line,
+                format!("{clock}::now is not allowed in pure code: pass the time as an argument"),
+            );
         }
     }
     for line in
         source.find_tokens(&["async", "fn"]).into_iter().chain(source.find_tokens(&[".", "await"]))
     {
-        report(line, "pure code does not wait".into());
+        report(line, "async code is not allowed in pure code".into());
     }
     violations
 }

@@ -1,13 +1,13 @@
-//! Files, functions and lines stay short.
+//! Limits on the length of files, functions and lines.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 const MAX_FILE_LINES: usize = 500;
 const MAX_FN_LINES: usize = 70;
-/// The width that rustfmt gives to code.
+/// Matches the rustfmt line width.
 const MAX_CODE_WIDTH: usize = 100;
-/// The width of comments, which rustfmt does not change.
+/// Applies to comments, which rustfmt does not wrap.
 const MAX_COMMENT_WIDTH: usize = 130;
 
 pub fn check(source: &Source) -> Vec<Violation> {
@@ -17,14 +17,13 @@ pub fn check(source: &Source) -> Vec<Violation> {
     };
     let count = source.text.lines().count();
     if count > MAX_FILE_LINES {
-        report(0, format!("the file has {count} lines, at most {MAX_FILE_LINES} are allowed"));
+        report(0, format!("file has {count} lines (maximum {MAX_FILE_LINES})"));
     }
     for function in &source.outline.functions {
         let count = function.lines.count();
         if count > MAX_FN_LINES {
             let name = &function.name;
-            let message =
-                format!("fn {name} has {count} lines, at most {MAX_FN_LINES} are allowed");
+            let message = format!("fn {name} has {count} lines (maximum {MAX_FN_LINES})");
             report(function.lines.first, message);
         }
     }
@@ -34,7 +33,7 @@ pub fn check(source: &Source) -> Vec<Violation> {
         let width = line.chars().count();
         if width > limit {
             let kind = if is_comment { "comment" } else { "line" };
-            report(number, format!("the {kind} has {width} columns, at most {limit} are allowed"));
+            report(number, format!("{kind} has {width} columns (maximum {limit})"));
         }
     }
     violations

@@ -1,10 +1,10 @@
-//! Tests wait for a condition until a deadline, and do not sleep for a fixed time. Allowed are pauses between two checks of a
-//! condition, and sleeping in simulated time.
+//! Tests must wait for a condition with a deadline instead of sleeping for a fixed time. Sleeps in polling loops and in
+//! simulated time are allowed.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Folders whose tests run in simulated time.
+/// Directory with tests that run in simulated time.
 const SIMULATED: &str = "tests/sim/src/";
 
 pub fn check(source: &Source) -> Vec<Violation> {
@@ -18,7 +18,7 @@ pub fn check(source: &Source) -> Vec<Violation> {
         path: source.path.clone(),
         line: sleep.line,
         rule: "sleeps",
-        message: "wait on a condition with a deadline in place of a sleep".into(),
+        message: "wait for a condition with a deadline instead of sleeping".into(),
     };
     fixed_sleeps.map(report).collect()
 }

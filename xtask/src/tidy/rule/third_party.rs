@@ -1,10 +1,10 @@
-//! Dependencies that only some crates of the project may use, so that they can be replaced there.
+//! Restricts third-party dependencies to specific crates, so that they remain replaceable.
 
 use super::manifest;
 use crate::tidy::violation::Violation;
 use crate::workspace::Package;
 
-/// Names or beginnings of names (`x*`), and who may use them.
+/// Dependency names or prefixes (`x*`), and the packages that may use them.
 const RESTRICTED: &[(&str, &[&str])] = &[
     ("openraft*", &["swarm-raft-store"]),
     ("redb", &["swarm-raft-store"]),
@@ -22,7 +22,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "swarm-fuzz", "xtask"]),
     ("axum", &["swarm-docker-api", "swarm-fuzz", "swarm-web-ui"]),
     ("bollard*", &["swarm-buildkit"]),
-    // The scheduler and the compose parser are pure: nothing in them can wait.
+    // The scheduler and the Compose parser are pure and must not use async code.
     ("tokio*", ASYNC_PACKAGES),
     ("futures", ASYNC_PACKAGES),
 ];
@@ -61,9 +61,9 @@ pub fn check(packages: &[Package]) -> Vec<Violation> {
                 violations.push(Violation {
                     path: manifest(package),
                     line: 0,
-                    rule: "foreign",
+                    rule: "third-party",
                     message: format!(
-                        "{} may not use {}: only {} knows it",
+                        "{} may not use {}: restricted to {}",
                         package.name,
                         dependency.name,
                         owners.join(", ")
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(violations.len(), 1);
         assert_eq!(
             violations[0].message,
-            "swarm-manager may not use openraft-memstore: only swarm-raft-store knows it"
+            "swarm-manager may not use openraft-memstore: restricted to swarm-raft-store"
         );
     }
 }

@@ -1,6 +1,6 @@
-//! Every claim in `SECURITY.md` names at least one test, and every named test exists.
+//! Every claim in `SECURITY.md` must reference at least one test, and every referenced test must exist.
 //!
-//! Claims are the rows of tables whose last column is headed `Tests`.
+//! Claims are the rows of tables with `Tests` as the last column header.
 
 use crate::tidy::tree::Tree;
 use crate::tidy::violation::Violation;

@@ -1,11 +1,11 @@
-//! Unsafe code is allowed in three packages, with a comment that says why it is sound.
+//! Unsafe code is restricted to three packages and requires a `SAFETY:` comment.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// The packages with unsafe code: two call the kernel where no safe binding exists, and one replaces the kernel in tests.
+/// Packages that may use unsafe code. Two make system calls that have no safe binding, and the simulator overrides one.
 const ALLOWED: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
-/// How many lines the comment may be above the unsafe block, as the statement may begin before that.
+/// Maximum number of lines between the comment and the unsafe block. The enclosing statement may start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;
 
 pub fn check(source: &Source) -> Vec<Violation> {
@@ -16,22 +16,22 @@ pub fn check(source: &Source) -> Vec<Violation> {
     };
     let allowed = ALLOWED.iter().any(|dir| source.path.starts_with(dir));
     if is_crate_root(&source.path) && !allowed && !source.outline.forbids_unsafe {
-        report(1, "the root of a crate needs #![forbid(unsafe_code)]");
+        report(1, "crate root must have #![forbid(unsafe_code)]");
     }
     for &line in &source.outline.unsafe_blocks {
         if !has_safety_comment(source, line) {
-            report(line, "say above the unsafe block why it is sound: // SAFETY: …");
+            report(line, "unsafe block must have a // SAFETY: comment");
         }
     }
     violations
 }
 
-/// A file in which a crate begins.
+/// Returns whether the file is a crate root.
 fn is_crate_root(path: &str) -> bool {
     path.ends_with("/src/lib.rs") || path.ends_with("/src/main.rs") || path.contains("/src/bin/")
 }
 
-/// A comment above the statement, or in its line.
+/// Returns whether a `SAFETY:` comment precedes the statement or is on the same line.
 fn has_safety_comment(source: &Source, line: usize) -> bool {
     let lines: Vec<&str> = source.text.lines().collect();
     let first = line.saturating_sub(MAX_COMMENT_DISTANCE + 1);

@@ -1,15 +1,15 @@
-//! Paths in a file that begin at the root of its crate or above its own module, in imports and in code. Pure.
+//! Finds the paths in a file that start with `crate` or `super`, in imports and in code.
 
 use super::Token;
 
-/// A path as it is written: `crate::a::B`, `super::c`.
+/// A path as written in the source, such as `crate::a::B` or `super::c`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
     pub segments: Vec<String>,
     pub line: usize,
 }
 
-/// All of them; a tree of imports gives one for each leaf.
+/// Returns all references. A `use` tree yields one reference per leaf.
 pub fn find(tokens: &[Token]) -> Vec<Reference> {
     let mut references = Vec::new();
     let mut pos = 0;
@@ -21,20 +21,20 @@ pub fn find(tokens: &[Token]) -> Vec<Reference> {
     references
 }
 
-/// Whether `::` follows.
+/// Returns whether `::` follows the token at `pos`.
 fn has_separator(tokens: &[Token], pos: usize) -> bool {
     let is_colon = |pos: usize| tokens.get(pos).is_some_and(|token| token.text == ":");
     is_colon(pos + 1) && is_colon(pos + 2)
 }
 
-/// Reads what follows `before`, a segment or a list in braces, to its end; gives the place after it.
+/// Parses the rest of a path after `prefix`, either segments or a braced list. Returns the position after it.
 fn read(tokens: &[Token], pos: usize, prefix: &[String], references: &mut Vec<Reference>) -> usize {
     let Some(token) = tokens.get(pos) else { return pos };
     if token.text == "{" {
         return read_list(tokens, pos + 1, prefix, references);
     }
     let mut segments = prefix.to_vec();
-    // A star or the types of a generic end the path.
+    // A glob or generic arguments terminate the path.
     if token.text.starts_with(|c: char| c.is_alphabetic() || c == '_') {
         segments.push(token.text.clone());
         if has_separator(tokens, pos) {
@@ -55,7 +55,7 @@ fn read_list(
         pos = match token.text.as_str() {
             "}" => return pos + 1,
             "," => pos + 1,
-            // The new name is no path.
+            // Skip the alias.
             "as" => pos + 2,
             _ => read(tokens, pos, prefix, references),
         };

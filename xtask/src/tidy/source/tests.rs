@@ -1,4 +1,4 @@
-//! What is found in a file.
+//! Tests for source file parsing.
 
 use super::*;
 

@@ -1,15 +1,15 @@
-//! A file's words and signs in order, without comments and layout. Pure.
+//! Flat token list of a file, without comments or whitespace.
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 
-/// An identifier, a literal or one sign.
+/// An identifier, literal or single punctuation character.
 #[derive(Debug)]
 pub struct Token {
     pub text: String,
     pub line: usize,
 }
 
-/// All of them; brackets are words too.
+/// Flattens a token stream. Delimiters are included as tokens.
 pub fn flatten(stream: TokenStream) -> Vec<Token> {
     let mut tokens = Vec::new();
     collect(stream, &mut tokens);

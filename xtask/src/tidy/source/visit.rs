@@ -1,4 +1,4 @@
-//! A walk over the syntax tree that notes what the rules ask for. Pure.
+//! Syntax tree visitor that collects the elements that the rules inspect.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
@@ -6,7 +6,7 @@ use syn::{Attribute, Block, Expr, Lit, Meta, MetaList, Signature};
 
 use super::{ErrorText, Function, LineRange, LintAttribute, Module, Outline, Sleep, tokens};
 
-/// Walks over the whole file.
+/// Collects the outline of a file.
 pub fn outline(file: &syn::File) -> Outline {
     let whole = LineRange { first: 1, last: usize::MAX - 1 };
     let mut visitor = Visitor {
@@ -26,11 +26,11 @@ pub fn outline(file: &syn::File) -> Outline {
 
 struct Visitor {
     outline: Outline,
-    /// Lines of the items and statements around the present place: attributes belong to the last.
+    /// Line ranges of the enclosing items and statements. Attributes apply to the last.
     enclosing: Vec<LineRange>,
-    /// Inline modules around the present place.
+    /// Enclosing inline modules.
     modules: Vec<String>,
-    /// Loops around the present place.
+    /// Number of enclosing loops.
     loops: usize,
 }
 
@@ -158,7 +158,7 @@ impl<'ast> Visit<'ast> for Visitor {
     }
 }
 
-/// What stands in an attribute's brackets.
+/// Returns an attribute's arguments as text without whitespace.
 fn attribute_args(attribute: &Attribute) -> String {
     match &attribute.meta {
         Meta::List(MetaList { tokens, .. }) => {
@@ -168,7 +168,7 @@ fn attribute_args(attribute: &Attribute) -> String {
     }
 }
 
-/// `cfg(test)` and `cfg(all(test, …))`, but not `cfg(not(test))`.
+/// Matches `cfg(test)` and `cfg(all(test, …))`, but not `cfg(not(test))`.
 fn is_for_tests(attribute: &Attribute) -> bool {
     let list = attribute_args(attribute);
     list == "test" || list.starts_with("all(") && list.contains("test") && !list.contains("not(")

@@ -1,5 +1,5 @@
-//! The speed at which another node must send an image. Slower nodes are given up, because they may hang or delay others on
-//! purpose.
+//! Minimum throughput for image transfers between nodes. Slower transfers are aborted, because the peer may be hung or
+//! stalling deliberately.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
-/// A number of bytes that must arrive within each period.
+/// Minimum number of bytes that must be received in each period.
 #[derive(Debug, Clone, Copy)]
 pub struct MinThroughput {
     bytes: usize,
@@ -16,14 +16,14 @@ pub struct MinThroughput {
 }
 
 impl MinThroughput {
-    /// Nodes of the same site are much faster than this. Slower nodes are asked only after the registry.
+    /// Limit for the first attempt, far below the speed of a local network. Slower peers are tried only after the registry.
     pub const FAST: MinThroughput =
         MinThroughput { bytes: 4 << 20, period: Duration::from_secs(4) };
-    /// Even a slow connection between two sites reaches this.
+    /// Limit for the fallback attempt, low enough for a slow link between sites.
     pub const SLOW: MinThroughput =
         MinThroughput { bytes: 256 << 10, period: Duration::from_secs(10) };
 
-    /// Passes `chunks` on, and ends with an error if they arrive too slowly.
+    /// Wraps `chunks` in a stream that fails if the throughput falls below the minimum.
     pub fn enforce<S>(self, chunks: S) -> impl Stream<Item = io::Result<Bytes>> + Unpin
     where
         S: Stream<Item = io::Result<Bytes>> + Unpin,
@@ -45,7 +45,7 @@ impl MinThroughput {
 
     fn timeout_error(self) -> io::Error {
         let MinThroughput { bytes, period } = self;
-        let message = format!("it sends less than {} KiB in {} s", bytes >> 10, period.as_secs());
+        let message = format!("peer sent less than {} KiB in {} s", bytes >> 10, period.as_secs());
         io::Error::new(io::ErrorKind::TimedOut, message)
     }
 }
@@ -56,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// The number of bytes that arrive if `count` chunks of `size` bytes are sent, one each second.
+    /// Sends `count` chunks of `size` bytes at one chunk per second and returns the number of bytes received.
     async fn bytes_received(
         throughput: MinThroughput,
         size: usize,

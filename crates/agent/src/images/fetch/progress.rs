@@ -1,4 +1,4 @@
-//! Messages about a slow fetch of an image, so that a task's user sees that it is not stuck.
+//! Progress messages for slow image fetches, which show the user that the task is not stuck.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,23 +9,23 @@ use swarm_engine::image::{PullProgress, PullStep};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Time between two messages. They are few, because each is written to the managers' log.
+/// Minimum interval between messages. Kept long because each message is written to the Raft log.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The progress of one fetch.
+/// Progress of a single fetch.
 pub struct Progress<'a> {
     messages: &'a watch::Sender<String>,
     state: Mutex<State>,
 }
 
 struct State {
-    /// By digest, the bytes that were fetched and all bytes.
+    /// Fetched and total bytes, by blob digest.
     blobs: BTreeMap<String, (u64, u64)>,
     last_report: Instant,
 }
 
 impl<'a> Progress<'a> {
-    /// The first message comes after [`INTERVAL`]: most images are there before.
+    /// Creates a reporter. The first message is sent after [`INTERVAL`], so most fetches send none.
     pub fn new(messages: &'a watch::Sender<String>) -> Self {
         let state = State { blobs: BTreeMap::new(), last_report: Instant::now() };
         Self { messages, state: Mutex::new(state) }
@@ -44,9 +44,9 @@ impl<'a> Progress<'a> {
         let sum = |field: fn(&(u64, u64)) -> u64| state.blobs.values().map(field).sum::<u64>();
         let (fetched, total) = (sum(|blob| blob.0), sum(|blob| blob.1));
         self.messages.send_replace(if is_unpacking {
-            format!("unpacking the image ({})", format_decimal(total))
+            format!("unpacking image ({})", format_decimal(total))
         } else {
-            format!("fetching the image: {} of {}", format_decimal(fetched), format_decimal(total))
+            format!("fetching image: {} of {}", format_decimal(fetched), format_decimal(total))
         });
     }
 }
@@ -66,11 +66,11 @@ mod tests {
             total: 50_000_000,
         };
         progress.update(&step("a", 10_000_000));
-        assert_eq!(*messages.borrow(), "", "most are done before anybody asks");
+        assert_eq!(*messages.borrow(), "", "first message should be delayed");
         tokio::time::advance(INTERVAL).await;
         progress.update(&step("b", 15_000_000));
-        assert_eq!(*messages.borrow(), "fetching the image: 25MB of 100MB");
+        assert_eq!(*messages.borrow(), "fetching image: 25MB of 100MB");
         progress.update(&step("b", 20_000_000));
-        assert_eq!(*messages.borrow(), "fetching the image: 25MB of 100MB");
+        assert_eq!(*messages.borrow(), "fetching image: 25MB of 100MB");
     }
 }

@@ -26,10 +26,10 @@ use super::progress::Progress;
 
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of rounds, each of which fetches what the previous one refers to: index, manifest, layers.
+/// Maximum number of rounds. Each round fetches the blobs referenced by the previous one: index, manifest, layers.
 const MAX_ROUNDS: usize = 4;
 
-/// Why a transfer failed. It is only logged, because the next source is tried.
+/// Transfer error. Only logged, because the next source is tried.
 pub(super) type TransferError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A transfer of one image from one node.
@@ -53,7 +53,7 @@ impl Transfer<'_> {
         if !response.found {
             return Ok(None);
         }
-        // The digest in a name may be that of an index, of which the peer's image is one part.
+        // The digest in the reference may identify an index that contains the peer's image.
         let digest = reference.split_once('@').map_or(response.manifest_digest.as_str(), |p| p.1);
         self.fetch_all(digest).await?;
         Ok(Some(self.images.commit(reference, digest, restriction.as_ref()).await?))
@@ -81,7 +81,7 @@ impl Transfer<'_> {
                 return Ok(());
             }
         }
-        Err("its manifest is nested too deeply".into())
+        Err("image manifest is nested too deeply".into())
     }
 
     /// Fetches a blob. `size` is its declared size in bytes; `None` for the root manifest or index.

@@ -1,7 +1,8 @@
-//! Works out the names of a network from the assignments: at first all of them, later what has changed. Pure.
+//! Computes a network's DNS records from the assignments, initially as a full zone and then as incremental changes.
+//! Performs no I/O.
 //!
-//! Each service contributes records. Several services may contribute the same one, so records are counted, and a name changes
-//! only when its last record goes or its first one comes.
+//! Several services may contribute the same record, so records are reference counted. A name changes only when a record
+//! is first added or its last reference is removed.
 
 mod visibility;
 
@@ -18,44 +19,44 @@ use self::visibility::Visibility;
 use crate::assignment::Assignments;
 use crate::networks::plan;
 
-/// The names of one network as the resolver has them.
+/// DNS records of one network, as last sent to the DNS server.
 #[derive(Debug)]
 pub struct NetworkRecords {
     network: Arc<NetworkAssignment>,
     ipv6: Option<Ipv6Subnet>,
-    /// By id of the endpoint, its assignment and the records that it contributes.
+    /// Assignment and contributed records, by endpoint ID.
     services: HashMap<String, (Arc<EndpointAssignment>, Records)>,
-    /// All records, each with the number of services that contribute it.
+    /// All records, each with its reference count.
     entries: HashMap<Entry, BTreeMap<Value, usize>>,
 }
 
-/// What the resolver must be sent.
+/// Update to send to the DNS server.
 #[derive(Debug, PartialEq)]
 pub enum ZoneUpdate {
-    /// All names.
+    /// The complete zone.
     Full(Zone),
-    /// The names that have changed, which may be none.
+    /// The changed names. May be empty.
     Change(ZoneChange),
 }
 
 type Records = BTreeSet<(Entry, Value)>;
-/// Records without the stack that they are for.
+/// Records that are not yet scoped to a stack.
 type ServiceRecords = BTreeSet<(Key, Value)>;
 
-/// The stack whose containers see the record, or an empty text for all containers; and the key.
+/// Stack that can resolve the record (empty for all containers) and the record key.
 type Entry = (String, Key);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Key {
     /// Name of a service or a task.
     Name(String),
-    /// Hostname of a container. It counts if no service has the name.
+    /// Container hostname. Used only if no service has the same name.
     Host(String),
-    /// Name of a removed service, or hostname of a container that is about to stop. It counts if nobody else has the name.
+    /// Name of a removed service or hostname of a stopping container. Used only if the name is otherwise unused.
     Fallback(String),
     /// Name of an attached container. The resolver uses it only if no service or task has the name.
     Attached(String),
-    /// An address, for reverse lookups.
+    /// IP address, for reverse lookups.
     Reverse(IpAddr),
     /// Name of an SRV record.
     Server(String),
@@ -63,7 +64,7 @@ enum Key {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Value {
-    /// The name exists. Without any address, the answer is empty.
+    /// The name exists, so a query returns an empty response if it has no addresses.
     Exists,
     Address(IpAddr),
     Name(String),
@@ -73,7 +74,7 @@ enum Value {
 }
 
 impl NetworkRecords {
-    /// Works out all names of `network` on node `own`. Later changes are worked out from the returned state.
+    /// Computes the full zone of `network` on node `local_id`. The returned state is used to compute later changes.
     pub fn new(
         set: &Assignments,
         network: &Arc<NetworkAssignment>,
@@ -86,7 +87,7 @@ impl NetworkRecords {
             entries: HashMap::new(),
         };
         let mut zone = Zone::new(&network.name);
-        // A macvlan network has hosts that the cluster does not know, so the zone does not answer for its subnets.
+        // The zone is not authoritative for macvlan subnets, which contain hosts outside the cluster.
         if plan::driver(network) != Driver::Macvlan {
             let subnets = std::iter::once(&network.subnet).chain(&network.extra_subnets);
             let subnets = subnets.chain([&network.subnet6]);
@@ -96,7 +97,7 @@ impl NetworkRecords {
         (names, zone)
     }
 
-    /// Works out what has changed since the last call.
+    /// Computes the changes since the previous call.
     pub fn update(
         &mut self,
         set: &Assignments,
@@ -112,7 +113,7 @@ impl NetworkRecords {
     }
 
     fn compute_change(&mut self, set: &Assignments, local_id: &str) -> ZoneChange {
-        // Services that share only the ingress network do not know each other.
+        // The ingress network does not provide service discovery.
         if self.network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             return ZoneChange::default();
         }
@@ -161,7 +162,7 @@ impl NetworkRecords {
         }
     }
 
-    /// The present records of the entries that were touched.
+    /// Returns the current records of the modified entries.
     fn change_for(&self, modified: BTreeSet<Entry>) -> ZoneChange {
         let mut changes: BTreeMap<String, ZoneChange> = BTreeMap::new();
         for entry in modified {
@@ -222,7 +223,7 @@ impl NetworkRecords {
         let mut records = Records::new();
         let mut add = |audience: &str, is_visible: &dyn Fn(&str) -> bool| {
             for (key, value) in self.service_records(endpoint, local_id, is_visible) {
-                // Reverse lookups are answered from the common zone only.
+                // Reverse lookups only use the common zone.
                 if audience.is_empty() || !matches!(key, Key::Reverse(_)) {
                     records.insert(((audience.to_owned(), key), value));
                 }
@@ -238,7 +239,8 @@ impl NetworkRecords {
         records
     }
 
-    /// Returns the records of one node's attached containers. Those of node `own` rank first, the others by age of the claim.
+    /// Returns the records of one node's attached containers. Containers on node `local_id` rank first, and the rest
+    /// rank by claim age.
     fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
         let mut records = ServiceRecords::new();
         for (container, address) in self.running(endpoint, local_id) {
@@ -256,9 +258,9 @@ impl NetworkRecords {
         records.into_iter().map(|(key, value)| ((String::new(), key), value)).collect()
     }
 
-    /// The name and the aliases of a service lead to its virtual address, or without one to the tasks that take requests. Each
-    /// task has a name of its own too. A task is found as soon as it has started, before it is ready: programs that form a
-    /// cluster wait for each other.
+    /// Returns a service's records. The service name and aliases resolve to the virtual IP or, if there is none, to the
+    /// eligible tasks. Each task also has its own name. Tasks are resolvable as soon as they start, because clustered
+    /// applications need to discover their peers before becoming ready.
     fn service_records(
         &self,
         endpoint: &EndpointAssignment,
@@ -297,7 +299,7 @@ impl NetworkRecords {
         if let Some(address) = virtual_ip {
             self.add_reverse(&mut records, address, &endpoint.service_name);
         }
-        // Another task may already have the hostname of one that is about to stop.
+        // Another task may already use the hostname of a stopping task.
         let host: fn(String) -> Key = if endpoint.pending_delete { make_key } else { Key::Host };
         let tasks = tasks.into_iter().map(|task| (task, host));
         let stopping = stopping.into_iter().map(|task| (task, Key::Fallback as fn(String) -> Key));
@@ -313,7 +315,7 @@ impl NetworkRecords {
         records
     }
 
-    /// Tasks whose containers run. On a bridge, only those of this node can be reached.
+    /// Returns the tasks with running containers. On a bridge network, only local tasks are included.
     fn running<'e>(
         &self,
         endpoint: &'e EndpointAssignment,
@@ -336,7 +338,7 @@ impl NetworkRecords {
         records.extend(self.with_ipv6(address).map(|address| (Key::Reverse(address), value())));
     }
 
-    /// The address, and the IPv6 address that belongs to it if the network has IPv6.
+    /// Returns the address and, if the network has IPv6 enabled, the corresponding IPv6 address.
     fn with_ipv6(&self, address: IpAddr) -> impl Iterator<Item = IpAddr> + use<> {
         let ipv6 = match (self.ipv6, address) {
             (Some(ipv6), IpAddr::V4(address)) => Some(IpAddr::V6(ipv6.derive_address(address))),
@@ -359,7 +361,7 @@ fn best_claim<'v>(values: impl Iterator<Item = &'v Value>) -> Option<Claim> {
     Some(Claim { rank, addresses: addresses.collect() })
 }
 
-/// Each port that the service is known to have answers at `host`: by its name if it has one, and always by its number.
+/// Adds SRV records that point to `host` for each declared port, by port number and, if set, by port name.
 fn add_ports(records: &mut ServiceRecords, endpoint: &EndpointAssignment, name: &str, host: &str) {
     for declared in &endpoint.declared_ports {
         let PortConfig { name: label, target, .. } = declared;

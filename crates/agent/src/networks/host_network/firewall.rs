@@ -1,16 +1,16 @@
-//! The command with which a user opens the host's firewall for networks. It must be that of the program that made the chain:
-//! rules of other programs do not overrule it. Pure.
+//! Builds the command that opens the host firewall for cluster networks. The command must use the tool that created the
+//! chain, because rules from other tools do not override it. Performs no I/O.
 
-/// What the firewall must let through.
+/// Traffic that the firewall must allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
-    /// Packets between containers and the outside.
+    /// Traffic between containers and external networks.
     Containers,
-    /// Packets of other nodes to this UDP port.
+    /// Traffic from other nodes to this UDP port.
     Nodes(u16),
 }
 
-/// The command that opens `chain`, which is named as in `ip filter FORWARD`.
+/// Returns the command that allows `traffic` through `chain`, which has the form `ip filter FORWARD`.
 pub(crate) fn allow_command(chain: &str, traffic: Traffic) -> String {
     let tables = |tool: &str| match traffic {
         Traffic::Containers => {

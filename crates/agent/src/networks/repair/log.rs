@@ -1,4 +1,4 @@
-//! Logs and counts the repairs on this node since its daemon was started.
+//! Logs and counts the network repairs since the daemon started.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,34 +6,34 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use swarm_overlay_net::{Repair, summary};
 
-/// The kind under which repairs of containers' resolvers are counted.
+/// Counter key for repairs of container resolvers.
 const RESOLVER: &str = "resolver";
 
-/// The numbers of repairs by kind. Clones share them.
+/// Repair counters by kind. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Repairs(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
 impl Repairs {
-    /// Logs and counts a repair of the networks.
+    /// Logs and counts a network repair.
     pub fn record(&self, repair: &Repair) {
         let location = &repair.resource;
         match &repair.outcome {
             Ok(changes) => {
                 let details = summary(changes);
-                tracing::warn!("repaired what somebody else had changed: {location}: {details}");
+                tracing::warn!("repaired external change: {location}: {details}");
                 changes.iter().for_each(|change| self.increment(change.kind.name()));
             }
-            Err(error) => tracing::warn!("could not repair {location}, trying again soon: {error}"),
+            Err(error) => tracing::warn!("failed to repair {location}; retrying: {error}"),
         }
     }
 
-    /// Logs and counts a resolver that somebody else had ended.
+    /// Logs and counts the repair of a resolver that was stopped externally.
     pub fn record_resolver(&self, scope: &str) {
-        tracing::warn!("repaired what somebody else had changed: resolver {scope}");
+        tracing::warn!("repaired external change: resolver {scope}");
         self.increment(RESOLVER);
     }
 
-    /// Repairs by kind.
+    /// Returns the number of repairs by kind.
     pub fn counts(&self) -> BTreeMap<String, u64> {
         self.0.lock().iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect()
     }

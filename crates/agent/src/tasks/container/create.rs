@@ -1,4 +1,4 @@
-//! Creates a task's container, in a user namespace of its own or with the host's users.
+//! Creates a task's container in a private user namespace or in the host's.
 
 use std::net::IpAddr;
 
@@ -10,9 +10,9 @@ use swarm_engine::spec::NetworkMode;
 use super::{ContainerController, device_volumes, fatal, spec};
 use crate::tasks::controller::StepError;
 
-/// Why a container could not be created.
+/// Error returned when a container cannot be created.
 pub(super) enum CreateError {
-    /// This node cannot give it a user namespace.
+    /// This node cannot create a user namespace for the container.
     UserNamespace(String),
     Other(StepError),
 }
@@ -27,7 +27,7 @@ impl From<CreateError> for StepError {
     fn from(error: CreateError) -> Self {
         match error {
             CreateError::UserNamespace(reason) => {
-                Self::Fatal(format!("user namespace private: {reason}"))
+                Self::Fatal(format!("failed to use a private user namespace: {reason}"))
             }
             CreateError::Other(error) => error,
         }
@@ -35,7 +35,7 @@ impl From<CreateError> for StepError {
 }
 
 impl ContainerController {
-    /// Creates the container. If the task leaves the choice to the node, the host's users are used where a user namespace fails.
+    /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
     pub(super) async fn create_container(&self, image: &str) -> Result<(), StepError> {
         let userns = self.task.userns();
         let private = matches!(userns, Userns::Private | Userns::Auto);
@@ -43,7 +43,7 @@ impl ContainerController {
             Err(CreateError::UserNamespace(reason)) if userns == Userns::Auto => {
                 tracing::info!(
                     task = %self.task.id, reason,
-                    "could not make a user namespace: the container gets the host's users"
+                    "failed to create user namespace; falling back to the host user namespace"
                 );
                 self.node.networks.release(&self.task.id).await.map_err(fatal)?;
                 Ok(self.create(image, false).await?)
@@ -52,7 +52,7 @@ impl ContainerController {
         }
     }
 
-    /// Creates the container, in a user namespace of its own if `private`.
+    /// Creates the container, in a private user namespace if `private` is set.
     async fn create(&self, image: &str, private: bool) -> Result<(), CreateError> {
         let (network, users) = self.network(private).await?;
         let set = self.node.assignments.borrow().clone().unwrap_or_default();
@@ -68,7 +68,7 @@ impl ContainerController {
         spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;
         spec.address = self.hostname_address(&network).await;
         (spec.network, spec.users) = (network, users);
-        // In a task of its own, because it must not be interrupted half-way.
+        // Spawn a task so that cancellation cannot interrupt the creation.
         let creating = self.creating.clone().lock_owned().await;
         let engine = self.node.engine.clone();
         let created = tokio::spawn(async move {
@@ -78,7 +78,7 @@ impl ContainerController {
         });
         match created.await.map_err(fatal)? {
             Ok(_) => Ok(()),
-            // An earlier daemon has made it.
+            // The container was created by a previous daemon.
             Err(EngineError::AlreadyExists { .. }) if self.find().is_some() => Ok(()),
             Err(EngineError::UserNamespace { message, .. }) => {
                 Err(CreateError::UserNamespace(message))
@@ -91,7 +91,7 @@ impl ContainerController {
         }
     }
 
-    /// The address of the container's hostname in its hosts file: many programs look it up when they start.
+    /// Returns the address for the container's hostname in its hosts file. Many applications resolve their hostname at startup.
     async fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
         let first = self.networks().first().and_then(|n| n.address.parse().ok());
         match network {
@@ -102,20 +102,20 @@ impl ContainerController {
         }
     }
 
-    /// The container's network, and the first id of its user namespace if it has one.
+    /// Returns the container's network mode and the first ID of its user namespace, if any.
     async fn network(&self, private: bool) -> Result<(NetworkMode, Option<u32>), CreateError> {
         match self.first_target() {
             "host" if private => {
-                Err(CreateError::UserNamespace("its network is the host's".into()))
+                Err(CreateError::UserNamespace("the container uses the host network".into()))
             }
             "host" => Ok((NetworkMode::Host, None)),
             "none" if !private => Ok((NetworkMode::None, None)),
             _ => {
                 let sandbox = self.sandbox(false, private).await?;
-                // A sandbox that an earlier daemon has made without a user namespace cannot get one.
+                // A user namespace cannot be added to a sandbox that a previous daemon created without one.
                 if sandbox.ids.is_none() && self.task.userns() == Userns::Private {
                     return Err(CreateError::UserNamespace(
-                        "its network belongs to the host's users".into(),
+                        "the network namespace belongs to the host user namespace".into(),
                     ));
                 }
                 Ok((NetworkMode::Namespace(sandbox.netns), sandbox.ids))

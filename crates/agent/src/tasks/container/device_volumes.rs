@@ -1,7 +1,8 @@
-//! Keeps a volume with a device or network share from operators after the service that defined it is removed.
+//! Prevents operators from mounting a volume backed by a device or network share after the service that defined it is removed.
 //!
-//! The managers see volume options only in specs, but the volume keeps them, and any later task could mount it by name. The node
-//! therefore labels such a volume when a task creates it, and denies it to the tasks that operators define.
+//! The managers can only check volume options in specs, but the options persist in the volume, which any later task
+//! could mount by name. The node therefore labels such a volume when a task creates it, and denies it to tasks defined
+//! by operators.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ const ADMIN_ONLY_LABEL: &str = "swarm.admin-only";
 /// Labels the volumes that `spec` would create with a device.
 ///
 /// # Errors
-/// If an operator defined the task, and it mounts a labelled volume.
+///
+/// Fails if the task was defined by an operator and mounts a labeled volume.
 pub async fn protect(
     engine: &Engine,
     task: &Task,

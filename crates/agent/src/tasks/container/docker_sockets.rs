@@ -1,4 +1,4 @@
-//! Which sockets of the daemon a task's container gets.
+//! Controls which daemon sockets are mounted into a task's container.
 
 use std::path::{Path, PathBuf};
 
@@ -7,24 +7,25 @@ use swarm_engine::spec::{ContainerSpec, MountKind};
 
 use super::error::SpecError;
 
-/// The daemon's sockets on the node.
+/// Paths of the daemon's sockets on the node.
 #[derive(Debug, Clone, Default)]
 pub struct DockerSockets {
-    /// Docker's API for tasks, with all that it can do.
+    /// Docker API socket for tasks with full access.
     pub full: PathBuf,
-    /// The same, to look only.
+    /// Docker API socket for tasks with read-only access.
     pub read_only: PathBuf,
-    /// Docker's API for users of the node.
+    /// Docker API socket for users on the host.
     pub host: PathBuf,
-    /// The same, at paths that the command line names.
+    /// Additional Docker API sockets specified on the command line.
     pub named: Vec<PathBuf>,
-    /// The folder of all sockets but the named ones.
+    /// Directory that contains all sockets except the `named` sockets.
     pub dir: PathBuf,
 }
 
 impl DockerSockets {
-    /// Has mounts of Docker's socket lead to that of this cluster, whatever engine has the path on the node. Mounts of folders
-    /// do not show the daemon's sockets: a container gets one by its own path, as far as the task may have it.
+    /// Redirects mounts of the Docker socket to this daemon's socket, even if another engine owns that path on the node.
+    /// The daemon's sockets are hidden from directory mounts, so a container must mount a socket by path and have the
+    /// required access.
     pub fn mount(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
         let access = access(task);
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
@@ -32,7 +33,7 @@ impl DockerSockets {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
             let resolved = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
             if !self.is_api(source) && !self.is_api(&resolved) {
-                // The sockets of 'swarmctl' give everything.
+                // The `swarmctl` sockets grant full access.
                 if is_limited && resolved != self.dir && resolved.starts_with(&self.dir) {
                     return Err(SpecError::DaemonSocketDenied(source.clone()));
                 }
@@ -48,7 +49,7 @@ impl DockerSockets {
         spec.hidden.push(self.dir.clone());
         if is_limited {
             spec.hidden.extend(self.named.iter().cloned());
-            // A socket may be found under more names than one can know here, so the daemon asks who connects.
+            // A socket may be reachable through other paths, so the daemon also checks this label on connecting containers.
             let value = docker_socket::as_str(access).to_owned();
             spec.labels.insert(docker_socket::LABEL.into(), value);
         }
@@ -56,7 +57,7 @@ impl DockerSockets {
     }
 
     fn is_api(&self, source: &Path) -> bool {
-        // On nodes, /var/run is a link to /run.
+        // `/var/run` is a symlink to `/run` on nodes.
         let direct = source.strip_prefix("/var/run").map(|rest| Path::new("/run").join(rest));
         docker_socket::PATHS.iter().any(|path| Path::new(path) == source)
             || source == self.host
@@ -64,8 +65,8 @@ impl DockerSockets {
     }
 }
 
-/// What the manager has decided. A manager of an earlier release decides nothing for tasks that mount no socket: the service's
-/// own word counts then.
+/// Returns the access level set by the manager, falling back to the service's setting. Managers of earlier releases
+/// leave the level unset for tasks that mount no socket.
 fn access(task: &Task) -> DockerSocket {
     let container = task.spec.as_ref().and_then(|spec| spec.container.as_ref());
     match task.docker_socket() {

@@ -1,4 +1,4 @@
-//! Why a task's spec gives no container.
+//! Errors from converting a task spec to a container spec.
 
 use std::path::PathBuf;
 
@@ -8,17 +8,17 @@ use swarm_api::template::TemplateError;
 pub enum SpecError {
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// A secret or config did not come with the task. `kind` is one of these words.
+    /// A secret or config was not sent with the task. `kind` is `secret` or `config`.
     #[error("{kind} {name} is not available on this node")]
     MissingFile { kind: &'static str, name: String },
-    /// A secret or config is a template with an error.
-    #[error("{name} cannot be filled in: {error}")]
+    /// A templated secret or config failed to expand.
+    #[error("failed to expand template {name}: {error}")]
     FileTemplate { name: String, error: TemplateError },
-    /// The task mounts the socket of Docker's API, and may not have it.
-    #[error("it mounts Docker's API, which --docker-socket off withholds from it")]
+    /// The task mounts the Docker API socket without permission.
+    #[error("mounting the Docker API socket is not allowed with --docker-socket off")]
     DockerSocketDenied,
-    /// The task mounts a socket of the daemon that gives everything, and may not have that.
-    #[error("it mounts {0}, which only a service with --docker-socket full may have")]
+    /// The task mounts a full-access daemon socket without permission.
+    #[error("mounting {0} requires --docker-socket full")]
     DaemonSocketDenied(PathBuf),
     /// An operator's task mounts a volume that an admin's service created with a device or network share.
     #[error("volume {0} has a device or network share: mounting it requires an admin")]

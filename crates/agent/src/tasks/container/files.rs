@@ -1,4 +1,4 @@
-//! The files of secrets and configs in a task's container. Templates are filled in for the task. Pure.
+//! Builds the secret and config files of a task's container, expanding templates. Performs no I/O.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::error::SpecError;
 use crate::assignment::{Assignments, Data};
 
-/// What the files are made from.
+/// Inputs for building the files.
 pub struct Files<'a> {
     pub spec: &'a ContainerSpec,
     pub set: &'a Assignments,
@@ -56,7 +56,7 @@ impl<'a> Files<'a> {
         Ok(Some(Data::new(Zeroizing::new(expanded.map_err(failed)?.into_bytes()))))
     }
 
-    /// The last definition of a variable takes precedence.
+    /// Builds the value index. The last definition of a variable takes precedence.
     fn values(&self) -> Values<'a> {
         let (spec, set) = (self.spec, self.set);
         let env = self.env.iter().filter_map(|entry| entry.split_once('='));
@@ -88,7 +88,7 @@ fn file(
         text => text.parse().map_err(|_| SpecError::Invalid { field, value: text.to_owned() }),
     };
     Ok(engine::SecretFile {
-        // An absolute target replaces the folder.
+        // An absolute target overrides the default directory.
         target: PathBuf::from(dir).join(path),
         uid: id("uid", &target.uid)?,
         gid: id("gid", &target.gid)?,

@@ -1,5 +1,4 @@
-//! Converts a task's spec to the engine's spec of a container. Placeholders are filled in, and defaults are left to the engine.
-//! Pure.
+//! Converts a task spec to the engine's container spec. Expands templates and leaves defaults to the engine. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,7 +21,7 @@ use crate::assignment::Assignments;
 use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
 
-/// The container of `task`, without its network and its hosts file, which the caller adds.
+/// Builds the container spec for `task`. The caller must add the network and the hosts entries.
 pub fn container(
     task: &Task,
     set: &Assignments,
@@ -91,7 +90,7 @@ pub fn container(
     })
 }
 
-/// Fills in `template`, and checks the result: a label in it may be any text.
+/// Expands `template` and validates the result, because labels can contain arbitrary text.
 fn hostname(template: &str, templates: &Expander<'_>) -> Result<String, SpecError> {
     let name = templates.hostname(template)?;
     match name::validate_hostname(&name) {
@@ -106,7 +105,7 @@ fn device(device: swarm_api::Device) -> engine::Device {
     engine::Device { source: source.into(), target: target.into(), access, file }
 }
 
-/// `None` stands for the image's entrypoint. One empty word turns it off.
+/// Returns `None` to use the image's entrypoint. A single empty string clears the entrypoint.
 fn entrypoint(command: &[String]) -> Option<Vec<String>> {
     match command {
         [] => None,
@@ -115,14 +114,15 @@ fn entrypoint(command: &[String]) -> Option<Vec<String>> {
     }
 }
 
-/// The environment variable of a claimed resource: `DOCKER_RESOURCE_GPU=UUID1,UUID2`, or the count if the pieces have no names.
+/// Formats the environment variable for an assigned generic resource: `DOCKER_RESOURCE_GPU=UUID1,UUID2`, or the count
+/// for a discrete resource.
 fn resource_variable(claim: &GenericResource) -> String {
     let value =
         if claim.names.is_empty() { claim.count.to_string() } else { claim.names.join(",") };
     format!("DOCKER_RESOURCE_{}={value}", claim.kind.to_uppercase())
 }
 
-/// The user's labels and Docker's, which win.
+/// Merges the user's labels with the Docker Swarm labels, which take precedence.
 fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<String, String> {
     let mut labels = spec.labels.clone();
     let service = task.service_annotations.as_ref().map_or("", |a| &a.name);
@@ -142,7 +142,7 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
     labels
 }
 
-/// The entries of the hosts file, from lines "IP NAME". `node` is the address for `host-gateway`.
+/// Parses hosts entries of the form `IP NAME`. `node` is the address substituted for `host-gateway`.
 pub fn hosts(spec: &ContainerSpec, node: &str) -> Result<Vec<(IpAddr, String)>, SpecError> {
     let invalid = |line: &String| SpecError::Invalid { field: "host entry", value: line.clone() };
     let parse = |line: &String| {
@@ -153,12 +153,12 @@ pub fn hosts(spec: &ContainerSpec, node: &str) -> Result<Vec<(IpAddr, String)>, 
     spec.hosts.iter().map(parse).collect()
 }
 
-/// Whether the task uses the host's network, and with it the host's name.
+/// Returns whether the task uses the host network, and therefore the host's hostname.
 fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
     task.networks.first().is_some_and(|n| n.target == "host")
 }
 
-/// The container's resolv.conf; `None` for the host's own file.
+/// Returns the container's `resolv.conf`, or `None` to use the host's file.
 fn resolv_conf(
     spec: &ContainerSpec,
     task: &swarm_api::TaskSpec,
@@ -173,7 +173,7 @@ fn resolv_conf(
 
 fn mount(mount: &Mount, templates: &Expander<'_>) -> Result<engine::Mount, SpecError> {
     let source = templates.value(&mount.source)?;
-    // A label or hostname in a template must not lead out of the directory that the spec names.
+    // An expanded label or hostname must not escape the directory specified in the spec.
     if source != mount.source && source.split('/').any(|component| component == "..") {
         return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
@@ -246,7 +246,7 @@ fn seccomp(options: Option<&SeccompOptions>) -> engine::Seccomp {
 }
 
 fn ulimit(limit: &swarm_api::Ulimit) -> engine::Ulimit {
-    // -1 stands for "unlimited", which is the largest value for the kernel.
+    // -1 means unlimited, which the kernel represents as the maximum value.
     let value = |v: i64| u64::try_from(v).unwrap_or(u64::MAX);
     engine::Ulimit { name: limit.name.clone(), soft: value(limit.soft), hard: value(limit.hard) }
 }
@@ -264,7 +264,8 @@ fn healthcheck(config: &HealthConfig) -> engine::Healthcheck {
     }
 }
 
-/// Reads the limits from the options of Docker's json-file driver. The engine's own log is used whatever driver is named.
+/// Parses log limits from the options of Docker's `json-file` driver. The engine's built-in log is used regardless of
+/// the driver name.
 fn log_limits(driver: Option<&LogDriver>) -> Result<engine::LogLimits, SpecError> {
     let mut limits = engine::LogLimits::default();
     let Some(driver) = driver else { return Ok(limits) };

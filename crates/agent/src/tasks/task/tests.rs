@@ -1,4 +1,4 @@
-//! A running task whose networks change, with a container that only says what it was asked for.
+//! Tests for network changes of a running task, using a fake controller that records its calls.
 
 use parking_lot::Mutex;
 use swarm_api::{ContainerStatus, PortConfig};
@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::tasks::store::TaskStore;
 
-/// Runs until it is told to end; networks named `slow` never come up.
+/// Runs until `exit` is notified. Attaching to a network named `slow` never completes.
 #[derive(Default)]
 struct FakeController {
     connect_calls: Mutex<Vec<Vec<String>>>,
@@ -74,7 +74,7 @@ fn task(networks: &[(&str, bool)]) -> Task {
     }
 }
 
-/// The newest report in which the task is connected to these.
+/// Waits for a status in which the task is connected to the specified networks.
 async fn wait_for_status(reports: &StatusQueue, connected: &[&str]) -> TaskStatus {
     loop {
         let batch = reports.take().await;
@@ -105,12 +105,12 @@ async fn new_command_interrupts_pending_attach() {
     while fake.connect_calls.lock().len() < 2 {
         fake.progress.notified().await;
     }
-    // Nothing is reported of what was given up, and yet it must be undone.
+    // The abandoned attachment was never reported but must still be undone.
     command(&[("own", false), ("lab", false), ("slow", true)]);
     wait_for_status(&reports, &["lab"]).await;
     command(&[("own", false), ("lab", true)]);
     wait_for_status(&reports, &[]).await;
-    // That it is gone from the order changes nothing.
+    // Removing the detached network from the task has no effect.
     command(&initial);
     fake.exit.notify_one();
     let status = wait_for_status(&reports, &[]).await;

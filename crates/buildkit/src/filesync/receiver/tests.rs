@@ -12,7 +12,7 @@ fn stat(path: &str, mode: u32, linkname: &str) -> Packet {
     Packet { stat: Some(stat), ..new_packet(PacketType::PacketStat, 0) }
 }
 
-/// Sends names, and the content of all that is asked for. Gives how many files that were.
+/// Sends a listing and the contents of all requested files. Returns the number of files requested.
 fn send(listing: &[Packet], root: &Path, previous: Tree) -> Result<usize, ReceiveError> {
     let mut receiver = Receiver::new(root, previous);
     let end = new_packet(PacketType::PacketStat, 0);

@@ -1,4 +1,4 @@
-//! The progress of a root rotation, as numbers and as text.
+//! Progress tracking and display for root CA rotation.
 
 use std::io::Write;
 
@@ -9,28 +9,28 @@ use swarm_api::{Node, RootCa};
 use crate::output;
 use swarm_docker_types::node::state;
 
-/// Most nodes that are listed by name.
+/// Maximum number of nodes listed by name.
 const MAX_LISTED_NODES: usize = 5;
-/// Width of a terminal that does not report it.
+/// Fallback terminal width in columns.
 const DEFAULT_WIDTH: usize = 80;
 
-/// The progress at one moment.
+/// Snapshot of the rotation's progress.
 #[derive(Debug, PartialEq)]
 pub struct RotationProgress {
     digest: String,
     nodes: usize,
-    /// Nodes with a certificate of the new root.
+    /// Number of nodes with a certificate issued by the new root CA.
     certified: usize,
-    /// Nodes that trust the new root and no other.
+    /// Number of nodes that trust only the new root CA.
     trusting: usize,
     /// Whether the rotation is complete.
     finished: bool,
-    /// `name (state)` of nodes that cannot continue by themselves.
+    /// Unavailable nodes that block the rotation, formatted as `name (state)`.
     unavailable: Vec<String>,
 }
 
 impl RotationProgress {
-    /// The progress according to the nodes' reports.
+    /// Computes the progress from the TLS state that the nodes report.
     pub fn new(root: &RootCa, nodes: &[Node]) -> Self {
         let digest = root.rotation.as_ref().map_or(&root.digest, |r| &r.digest).clone();
         let tls = |node: &Node| node.description.as_ref().and_then(|d| d.tls.clone());
@@ -51,12 +51,12 @@ impl RotationProgress {
         }
     }
 
-    /// Whether the rotation is complete, so that waiting can end.
+    /// Returns whether the rotation is complete on all nodes.
     pub fn is_done(&self) -> bool {
         self.finished && self.certified == self.nodes && self.trusting == self.nodes
     }
 
-    /// The nodes that cannot continue by themselves, if there are any.
+    /// Formats the unavailable nodes that block the rotation, if any.
     pub fn unavailable(&self) -> Option<String> {
         let unavailable = &self.unavailable;
         let mut names =
@@ -69,7 +69,7 @@ impl RotationProgress {
 
     fn lines(&self) -> Vec<String> {
         let Self { digest, nodes, certified, trusting, .. } = self;
-        // The count of the second step starts when the first is complete.
+        // Report the second phase only after the first is complete.
         let trusting = if self.finished { *trusting } else { 0 };
         let mut lines = vec![
             format!("desired root digest: {digest}"),
@@ -81,7 +81,7 @@ impl RotationProgress {
     }
 }
 
-/// Shows the progress: redrawn in place on a terminal, otherwise a new line for every change.
+/// Progress display. Redraws in place on a terminal and otherwise prints each changed line.
 pub struct ProgressPrinter {
     quiet: bool,
     terminal: bool,
@@ -89,12 +89,12 @@ pub struct ProgressPrinter {
 }
 
 impl ProgressPrinter {
-    /// An empty screen.
+    /// Creates a printer, which is silent if `quiet` is set.
     pub fn new(quiet: bool) -> Self {
         Self { quiet, terminal: output::is_terminal(), last: Vec::new() }
     }
 
-    /// Shows the progress on stdout, as Docker does.
+    /// Prints the progress to stdout, as Docker does.
     pub fn print(&mut self, progress: &RotationProgress) -> Result<()> {
         let lines = progress.lines();
         if self.quiet || lines == self.last {
@@ -119,7 +119,7 @@ impl ProgressPrinter {
         }
         text.push_str("\r\x1b[J");
         for line in lines {
-            // Lines are cut at the terminal's width, because a wrapped line cannot be redrawn.
+            // Truncate to the terminal width, because wrapped lines cannot be redrawn.
             text.extend(escape_single_line(line).chars().take(width.saturating_sub(1)));
             text.push('\n');
         }

@@ -11,24 +11,24 @@ use crate::cluster::recover::{daemon_output, exec_daemon};
 use crate::inspect::FormatFlags;
 use crate::output;
 
-/// Flags of `cluster snapshot inspect`.
+/// Options for `cluster snapshot inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
-    /// File with the recovery key; asked for when this node does not know it
+    /// Path to the recovery key (default: use this node's key, or prompt)
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Folder of this node's daemon, for the key that it knows
+    /// State directory of the local daemon, used to find the recovery key
     #[arg(long, value_name = "DIR", default_value = "/var/lib/swarmd")]
     state_dir: PathBuf,
-    /// The snapshot
+    /// Snapshot file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
 impl InspectFlags {
-    /// Has the daemon's program read the snapshot, which can. No daemon is needed.
+    /// Reads the snapshot using the `swarmd` binary. Does not require a running daemon.
     pub fn run(self) -> Result<()> {
         let format = self.format.parse()?;
         let mut args: Vec<OsString> =
@@ -41,8 +41,8 @@ impl InspectFlags {
         }
         args.extend(["--".into(), self.file.into_os_string()]);
         let Some(format) = format else { return Err(exec_daemon(&args)) };
-        let contents: Value =
-            serde_json::from_slice(&daemon_output(&args)?).context("the answer of swarmd")?;
+        let contents: Value = serde_json::from_slice(&daemon_output(&args)?)
+            .context("failed to parse swarmd output")?;
         Ok(output::raw(format.render(&contents)?.as_bytes())?)
     }
 }

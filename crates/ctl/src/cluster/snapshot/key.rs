@@ -8,19 +8,19 @@ use crate::client::{Client, call};
 use crate::cluster::edit::update_cluster;
 use crate::output;
 
-/// Flags of `cluster snapshot key`.
+/// Options for `cluster snapshot key`.
 #[derive(Args, Debug)]
 pub struct KeyFlags {
-    /// Make a new key for snapshots from now on; older ones still need the old key
+    /// Rotate the recovery key; existing snapshots still require the previous key
     #[arg(long)]
     rotate: bool,
-    /// Only show the key
+    /// Only display the key
     #[arg(short, long)]
     quiet: bool,
 }
 
 impl KeyFlags {
-    /// Shows the key, rotated first if asked for.
+    /// Prints the key, rotating it first if requested.
     pub async fn run(self, client: &Client) -> Result<()> {
         if self.rotate {
             update_cluster(client, |request| request.rotate_recovery_key = true).await?;
@@ -40,13 +40,13 @@ async fn fetch_key(client: &Client) -> Result<String> {
     Ok(call!(client, get_recovery_key, GetRecoveryKeyRequest {})?.recovery_key)
 }
 
-/// Shows the key and explains its use.
+/// Prints the key with usage instructions.
 pub async fn print_key(client: &Client) -> Result<()> {
     let key = fetch_key(client).await?;
-    output::line("To read a snapshot of this cluster you need its recovery key:\n")?;
+    output::line("The following recovery key is required to read snapshots of this cluster:\n")?;
     output::line(format_args!("    {key}\n"))?;
     Ok(output::line(
-        "Please remember to store this key in a password manager, apart from the snapshots:\n\
-         without it nobody can read them.",
+        "Please remember to store this key in a password manager, separately from the \
+         snapshots.\nSnapshots cannot be decrypted without it.",
     )?)
 }

@@ -15,7 +15,7 @@ use swarm_docker_types::time::rfc3339;
 const COLUMNS: &[Column] =
     &[("SAVED", "SavedSince"), ("INDEX", "Index"), ("SIZE", "Size"), ("FILE", "File")];
 
-/// Flags of `cluster snapshot ls`.
+/// Options for `cluster snapshot ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
     #[command(flatten)]

@@ -13,33 +13,33 @@ use super::key;
 use crate::client::Client;
 use crate::output;
 
-/// Flags of `cluster snapshot save`.
+/// Options for `cluster snapshot save`.
 #[derive(Args, Debug)]
 pub struct SaveFlags {
-    /// Replace the file if it exists
+    /// Overwrite the file if it exists
     #[arg(short, long)]
     force: bool,
-    /// Do not show the recovery key
+    /// Do not display the recovery key
     #[arg(short, long)]
     quiet: bool,
-    /// Where to save it
+    /// Output file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
 impl SaveFlags {
-    /// Saves the cluster's state, including all changes that were acknowledged before, encrypted with the recovery key.
+    /// Saves the cluster state, including all acknowledged changes, encrypted with the recovery key.
     pub async fn run(self, client: &Client) -> Result<()> {
         let name = self.file.display().to_string();
         if self.file.exists() && !self.force {
-            bail!("{name} exists: choose another name, or replace it with --force");
+            bail!("{name} already exists: choose another name or use --force to overwrite it");
         }
         let mut partial = PartialFile::create(&self.file)?;
         let saved = receive(client, &mut partial).await?;
-        partial.finish(self.force).with_context(|| format!("cannot write {name}"))?;
+        partial.finish(self.force).with_context(|| format!("failed to write {name}"))?;
         let position = format!("index {}, term {}", saved.index, saved.term);
         let size = swarm_api::size::format_decimal(saved.size_bytes);
-        output::line(format_args!("Saved the cluster's state ({position}, {size}) to {name}."))?;
+        output::line(format_args!("Saved the cluster state ({position}, {size}) to {name}."))?;
         if self.quiet {
             return Ok(());
         }
@@ -56,21 +56,24 @@ async fn receive(client: &Client, partial: &mut PartialFile) -> Result<SnapshotI
     let mut bytes = 0;
     loop {
         let chunk = match chunks.message().await {
-            Ok(chunk) => chunk.context("the snapshot was cut off on its way: try again")?,
+            Ok(chunk) => chunk.context("snapshot transfer was interrupted: try again")?,
             Err(status) => return Err(client.explain(status).await),
         };
         partial.write(&chunk.data)?;
         bytes += chunk.data.len() as u64;
         if let Some(saved) = chunk.info {
             if saved.size_bytes != bytes {
-                bail!("{bytes} of {} bytes of the snapshot arrived: try again", saved.size_bytes);
+                bail!(
+                    "incomplete snapshot: received {bytes} of {} bytes; try again",
+                    saved.size_bytes
+                );
             }
             return Ok(saved);
         }
     }
 }
 
-/// A temporary file that gets its final name when it is complete, and is deleted otherwise.
+/// Temporary file that is moved to its target when complete and deleted otherwise.
 struct PartialFile {
     file: File,
     path: PathBuf,
@@ -79,17 +82,18 @@ struct PartialFile {
 
 impl PartialFile {
     fn create(target: &Path) -> Result<Self> {
-        let mut name = target.file_name().context("name a file to save to")?.to_owned();
+        let mut name =
+            target.file_name().context("invalid output path: expected a file name")?.to_owned();
         name.push(format!(".part-{}", std::process::id()));
         let path = target.with_file_name(name);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.with_context(|| format!("cannot write {}", path.display()))?;
+        let file = file.with_context(|| format!("failed to write {}", path.display()))?;
         Ok(Self { file, path, target: target.to_owned() })
     }
 
     fn write(&mut self, data: &[u8]) -> Result<()> {
         let result = self.file.write_all(data);
-        result.with_context(|| format!("cannot write {}", self.path.display()))
+        result.with_context(|| format!("failed to write {}", self.path.display()))
     }
 
     fn finish(self, replace: bool) -> io::Result<()> {
@@ -97,7 +101,7 @@ impl PartialFile {
         if replace {
             fs::rename(&self.path, &self.target)?;
         } else {
-            // Unlike a rename, a hard link fails if the name exists by now.
+            // Unlike a rename, a hard link fails if the target now exists.
             fs::hard_link(&self.path, &self.target)?;
         }
         let dir = self.target.parent().filter(|p| !p.as_os_str().is_empty());
@@ -124,7 +128,7 @@ mod tests {
         partial.write(b"one").unwrap();
         assert!(!target.exists());
         drop(partial);
-        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "nothing is left of a half one");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "partial file should be removed");
         for (replace, succeeds) in [(false, true), (false, false), (true, true)] {
             let mut partial = PartialFile::create(&target).unwrap();
             partial.write(b"two").unwrap();

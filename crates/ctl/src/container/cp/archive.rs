@@ -1,4 +1,4 @@
-//! Packs files of this host into an archive, and unpacks one that comes from a container.
+//! Creates tar archives from local files and safely extracts archives received from containers.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, BufWriter, Read, Write};
@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 
 use super::target::Target;
 
-/// Most bytes that are sent at once.
+/// Maximum chunk size in bytes.
 const CHUNK_SIZE: usize = 64 << 10;
 
-/// Sends what is written to it. Blocks while that is slow.
+/// Writer that sends chunks to a channel, blocking while the channel is full.
 pub struct ChannelWriter(pub mpsc::Sender<Bytes>);
 
 impl Write for ChannelWriter {
@@ -30,7 +30,7 @@ impl Write for ChannelWriter {
     }
 }
 
-/// An archive, piece by piece. Blocks until there is more.
+/// Reader that receives chunks from a channel, blocking while the channel is empty.
 pub struct ChannelReader {
     chunks: mpsc::Receiver<Bytes>,
     rest: Bytes,
@@ -64,7 +64,7 @@ impl Read for ChannelReader {
     }
 }
 
-/// Packs a file or folder under this name. Without one, the content of the folder.
+/// Archives a file or directory as `name`. An empty `name` archives the directory's contents.
 pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
     let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_SIZE, writer));
     archive.follow_symlinks(false);
@@ -78,20 +78,19 @@ pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
     Ok(())
 }
 
-/// Unpacks an archive. It comes from a container, which may be anybody's by now, so it may write nothing but the copy: neither
-/// through links in the archive nor through those that an earlier copy has left. Files are the user's own unless it is to
-/// `keep_owners`.
+/// Extracts an archive. The source container is untrusted, so writes are confined to the target and never follow
+/// symlinks from the archive or from an earlier copy. Files are owned by the current user unless `keep_owners` is set.
 pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<()> {
     let mut archive = Archive::new(reader);
     archive.set_preserve_ownerships(keep_owners);
     let root = Path::new(&target.dir);
-    // Folders get their permissions last, because these may forbid to write into them.
+    // Apply directory permissions last, because they may deny write access.
     let mut dirs = Vec::new();
     for entry in archive.entries()? {
-        let mut entry = entry.context("the archive")?;
+        let mut entry = entry.context("failed to read archive entry")?;
         let path = entry.path()?.into_owned();
         if !path.starts_with(&target.name) {
-            bail!("the archive has {}, which was not asked for", path.display());
+            bail!("unexpected archive entry {}", path.display());
         }
         if entry.header().entry_type() == EntryType::Directory {
             create_dirs(root, &path)?;
@@ -100,13 +99,13 @@ pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<(
         }
         create_dirs(root, path.parent().unwrap_or(Path::new("")))?;
         if root.join(&path).is_dir() && !root.join(&path).is_symlink() {
-            bail!("{} is a folder here, and none in the container", root.join(&path).display());
+            bail!("cannot overwrite directory {} with a non-directory", root.join(&path).display());
         }
         if entry.header().entry_type() == EntryType::Link {
             prepare_hard_link(target, &path, &entry.link_name()?.unwrap_or_default())?;
         }
         if !entry.unpack_in(root)? {
-            bail!("the archive has {}, which leads out of the copy", path.display());
+            bail!("archive entry {} escapes the destination", path.display());
         }
     }
     dirs.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
@@ -119,34 +118,35 @@ pub fn unpack(reader: impl Read, target: &Target, keep_owners: bool) -> Result<(
 /// Checks that a hard link refers to a file of the copy, and deletes the file that the link replaces.
 fn prepare_hard_link(target: &Target, path: &Path, source: &Path) -> Result<()> {
     if !source.starts_with(&target.name) {
-        bail!("the archive has a hard link to {}, which is outside the copy", source.display());
+        bail!("hard link target {} is outside the destination", source.display());
     }
     let root = Path::new(&target.dir);
     // This rejects `..` and symlinks in the parents of the source.
     create_dirs(root, source.parent().unwrap_or(Path::new("")))?;
     match fs::remove_file(root.join(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot replace {}", path.display()))
+            Err(error).with_context(|| format!("failed to replace {}", path.display()))
         }
         _ => Ok(()),
     }
 }
 
-/// Makes the folders of a path below `root` that are not there. Fails if something else is in the place of one.
+/// Creates the missing directories of `path` below `root`. Fails if a component exists and is not a directory.
 fn create_dirs(root: &Path, path: &Path) -> Result<()> {
     let mut current = root.to_owned();
     for component in path.components() {
         match component {
             Component::CurDir => continue,
             Component::Normal(name) => current.push(name),
-            _ => bail!("the archive has {}, which leads out of the copy", path.display()),
+            _ => bail!("archive entry {} escapes the destination", path.display()),
         }
         match fs::symlink_metadata(&current) {
             Ok(metadata) if metadata.is_dir() => {}
-            Ok(_) => bail!("{} is no folder here, but one in the container", current.display()),
+            Ok(_) => bail!("cannot overwrite non-directory {} with a directory", current.display()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let result = DirBuilder::new().mode(0o700).create(&current);
-                result.with_context(|| format!("cannot make {}", current.display()))?;
+                result
+                    .with_context(|| format!("failed to create directory {}", current.display()))?;
             }
             Err(error) => return Err(error).with_context(|| current.display().to_string()),
         }
@@ -220,7 +220,7 @@ mod tests {
             let archive = archive.into_inner().unwrap();
             unpack(&archive[..], &target(&inside, "copy"), false).unwrap_err().to_string()
         };
-        assert!(unpack_error(&[("file", ".profile")]).contains("not asked for"));
+        assert!(unpack_error(&[("file", ".profile")]).contains("unexpected archive entry"));
         unpack_error(&[("link", "copy"), ("file", "copy/written")]);
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         assert!(!inside.join(".profile").exists());
@@ -243,9 +243,9 @@ mod tests {
         };
         copy(&first).unwrap();
         let error = copy(&second).unwrap_err().to_string();
-        assert!(error.contains("is no folder here"), "{error}");
+        assert!(error.contains("cannot overwrite non-directory"), "{error}");
         assert_eq!(fs::read_dir(dir.path().join("keys")).unwrap().count(), 0);
-        // The same copy once more is fine.
+        // Repeating the same copy succeeds.
         copy(&first).unwrap();
     }
 }

@@ -1,10 +1,10 @@
-//! What the arguments of `cp` mean, as with Docker. Pure.
+//! Interprets `cp` arguments with Docker's semantics. Performs no I/O.
 
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Result, bail};
 
-/// A path here, or a container and a path in it.
+/// Local path, or container name and path.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Location<'a> {
     Local(&'a str),
@@ -12,7 +12,7 @@ pub enum Location<'a> {
 }
 
 impl<'a> Location<'a> {
-    /// `CONTAINER:PATH`, or else a path of this host. Paths with a colon begin with `/` or `.`.
+    /// Parses `CONTAINER:PATH` or a local path. A local path that contains a colon must start with `/` or `.`.
     pub fn parse(argument: &'a str) -> Self {
         match argument.split_once(':') {
             Some((name, path)) if !argument.starts_with(['/', '.']) => Self::Container(name, path),
@@ -21,17 +21,17 @@ impl<'a> Location<'a> {
     }
 }
 
-/// Where a copy ends up.
+/// Destination of a copy.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The folder. It exists already.
+    /// Existing parent directory.
     pub dir: String,
-    /// The copy's name in it. If it is empty, only the content of what is copied gets there.
+    /// Name of the copy. If empty, only the source's contents are copied.
     pub name: String,
 }
 
 impl Target {
-    /// For a copy of `source` to `dest`, which is a folder, something else or not there.
+    /// Resolves the destination for copying `source` to `dest`. `is_dir` is `None` if `dest` does not exist.
     pub fn resolve(source: &str, dest: &str, is_dir: Option<bool>) -> Result<Self> {
         if is_dir == Some(true) {
             let only_content = source == "." || source.ends_with("/.");
@@ -40,20 +40,20 @@ impl Target {
         }
         let name = base_name(dest);
         if dest.ends_with('/') || name.is_empty() {
-            bail!("there is no folder {dest}");
+            bail!("no such directory: {dest}");
         }
         let dir = Path::new(dest).parent().map(Path::to_string_lossy).unwrap_or_default();
         let dir = if dir.is_empty() { ".".into() } else { dir };
         Ok(Self { dir: dir.into_owned(), name })
     }
 
-    /// Whether the copy of `source` in the same container would be a part of `source`, and so of itself.
+    /// Returns whether the destination is inside `source`, assuming that both are in the same container.
     pub fn is_within(&self, source: &str) -> bool {
         normalize(&Path::new(&self.dir).join(&self.name)).starts_with(normalize(Path::new(source)))
     }
 }
 
-/// A path without dots, from the root.
+/// Returns the absolute path with `.` and `..` resolved lexically.
 fn normalize(path: &Path) -> PathBuf {
     let mut normalized = PathBuf::from("/");
     for component in path.components() {
@@ -68,7 +68,7 @@ fn normalize(path: &Path) -> PathBuf {
     normalized
 }
 
-/// The last part of a path. Empty if that has no name, as with `/`.
+/// Returns the last path component, or an empty string if there is none, as for `/`.
 pub fn base_name(path: &str) -> String {
     Path::new(path).file_name().unwrap_or_default().to_string_lossy().into_owned()
 }

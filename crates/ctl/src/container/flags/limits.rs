@@ -1,4 +1,4 @@
-//! Flags for what a container may use.
+//! Resource limit flags.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -8,52 +8,52 @@ use swarm_api::size::{SizeError, parse_ram};
 
 use super::{list, set};
 
-/// CPUs are in billionths, memory in bytes.
+/// Resource limits. CPUs are in nano-CPUs and memory is in bytes.
 #[derive(Args, Debug)]
 pub struct LimitFlags {
-    /// CPUs that it may use
+    /// Number of CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse_cpus)]
     cpus: Option<i64>,
-    /// Its weight when CPUs are short (1024)
+    /// CPU shares (relative weight, default: 1024)
     #[arg(short, long, value_name = "N")]
     cpu_shares: Option<i64>,
-    /// Period of the CPU limit, microseconds
+    /// Limit the CPU CFS period in microseconds
     #[arg(long, value_name = "N")]
     cpu_period: Option<i64>,
-    /// What it may use in each period, microseconds
+    /// Limit the CPU CFS quota in microseconds
     #[arg(long, value_name = "N")]
     cpu_quota: Option<i64>,
-    /// CPUs that it runs on, as 0-3,5
+    /// CPUs in which to allow execution (e.g., 0-3,5)
     #[arg(long, value_name = "CPUS")]
     cpuset_cpus: Option<String>,
-    /// Memory nodes that it uses
+    /// Memory nodes in which to allow execution
     #[arg(long, value_name = "NODES")]
     cpuset_mems: Option<String>,
-    /// Memory that it may use
+    /// Memory limit
     #[arg(short, long, value_name = "SIZE", value_parser = parse_ram)]
     memory: Option<i64>,
-    /// Memory that it is left with when memory is short
+    /// Memory soft limit
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     memory_reservation: Option<i64>,
-    /// Memory and swap that it may use together; -1 for any
+    /// Swap limit equal to memory plus swap (-1 for unlimited)
     #[arg(long, value_name = "SIZE", allow_hyphen_values = true, value_parser = parse_swap)]
     memory_swap: Option<i64>,
-    /// How readily it is swapped out, 0 to 100
+    /// Tune container memory swappiness (0 to 100)
     #[arg(long, value_name = "N")]
     memory_swappiness: Option<i64>,
-    /// Processes that it may have; -1 for any
+    /// Maximum number of processes (-1 for unlimited)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pids_limit: Option<i64>,
-    /// Weight of its disk accesses, 10 to 1000
+    /// Block I/O relative weight (10 to 1000)
     #[arg(long, value_name = "N")]
     blkio_weight: Option<u16>,
     /// Size of /dev/shm
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     shm_size: Option<i64>,
-    /// Limit of each process; repeatable
+    /// Set a ulimit (repeatable)
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit: Vec<String>,
-    /// Preference of the kernel when memory runs out (-1000 to 1000)
+    /// Tune the host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     oom_score_adj: Option<i64>,
 }
@@ -99,6 +99,6 @@ fn parse_ulimit(text: &str) -> Result<Value> {
         Some((name, soft, hard)) if !name.is_empty() => {
             Ok(json!({ "Name": name, "Soft": soft, "Hard": hard }))
         }
-        _ => bail!("invalid ulimit \"{text}\": use NAME=SOFT[:HARD]"),
+        _ => bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]"),
     }
 }

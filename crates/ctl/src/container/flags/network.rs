@@ -1,4 +1,4 @@
-//! Flags for networks, names and ports.
+//! Network, DNS and port flags.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,55 +9,55 @@ use serde_json::{Value, json};
 
 use super::{list, set};
 
-/// Protocols of ports.
+/// Supported port protocols.
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 
 #[derive(Args, Debug)]
 pub struct NetworkFlags {
-    /// Network: one of this node's, an attachable one of the cluster, bridge, host, none or container:NAME; repeatable, also as
-    /// name=…,alias=…,ip=…,ip6=…,mac-address=…
+    /// Connect the container to a local or attachable cluster network, "bridge", "host", "none" or "container:NAME"
+    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=..., repeatable)
     #[arg(long, visible_alias = "net", value_name = "NETWORK")]
     network: Vec<String>,
-    /// Name by which others in the first network find it; repeatable
+    /// Add an alias for the container on the first network (repeatable)
     #[arg(long, visible_alias = "net-alias", value_name = "NAME")]
     network_alias: Vec<String>,
-    /// Its IPv4 address in the first network
+    /// IPv4 address on the first network
     #[arg(long, value_name = "IP")]
     ip: Option<String>,
-    /// Its IPv6 address in the first network
+    /// IPv6 address on the first network
     #[arg(long, value_name = "IP")]
     ip6: Option<String>,
-    /// Its hardware address in the first network
+    /// MAC address on the first network
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
-    /// Another container that it knows by a name of its own; repeatable
+    /// Add a link to another container (repeatable)
     #[arg(long, value_name = "CONTAINER[:NAME]")]
     link: Vec<String>,
-    /// Port of the node that leads to it, as [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL]; ports may be ranges; repeatable
+    /// Publish a port or port range to the node (format: [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL], repeatable)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Publish all ports that the image names, at any ports of the node
+    /// Publish all exposed ports to random ports
     #[arg(short = 'P', long)]
     publish_all: bool,
-    /// Port that it listens at; repeatable
+    /// Expose a port or a range of ports (repeatable)
     #[arg(long, value_name = "PORT[/PROTOCOL]")]
     expose: Vec<String>,
-    /// Hostname
+    /// Container hostname
     #[arg(short = 'h', long)]
     hostname: Option<String>,
-    /// Domain after the hostname
+    /// Container domain name
     #[arg(long, value_name = "NAME")]
     domainname: Option<String>,
-    /// Line of /etc/hosts; repeatable
+    /// Add a custom host-to-IP mapping (repeatable)
     #[arg(long, value_name = "NAME:IP")]
     add_host: Vec<String>,
-    /// DNS server; repeatable
+    /// Set a custom DNS server (repeatable)
     #[arg(long, value_name = "IP")]
     dns: Vec<IpAddr>,
-    /// DNS option; repeatable
+    /// Set a DNS option (repeatable)
     #[arg(long, visible_alias = "dns-opt", value_name = "OPTION")]
     dns_option: Vec<String>,
-    /// DNS search domain; repeatable
+    /// Set a custom DNS search domain (repeatable)
     #[arg(long, value_name = "DOMAIN")]
     dns_search: Vec<String>,
 }
@@ -107,7 +107,7 @@ impl NetworkFlags {
         Ok(())
     }
 
-    /// The networks in their order, each with how the container is there; null if that is as usual.
+    /// Returns the networks in order with their endpoint settings, which are null for the defaults.
     fn endpoints(&self) -> Result<Vec<(String, Value)>> {
         let mut endpoints = Vec::new();
         for text in &self.network {
@@ -149,7 +149,7 @@ impl NetworkFlags {
     }
 }
 
-/// `name=…,alias=…,ip=…`
+/// Parses the long `--network` format: `name=…,alias=…,ip=…`.
 fn parse_network(text: &str) -> Result<(String, Value)> {
     let (mut name, mut aliases) = (String::new(), Vec::new());
     let (mut endpoint, mut addresses) = (json!({}), json!({}));
@@ -162,13 +162,13 @@ fn parse_network(text: &str) -> Result<(String, Value)> {
             "ip6" => addresses["IPv6Address"] = json!(value),
             "mac-address" => endpoint["MacAddress"] = json!(value),
             _ => bail!(
-                "invalid field \"{key}\" in --network {text}: want name, alias, ip, ip6 or \
+                "invalid field \"{key}\" in --network {text}: expected name, alias, ip, ip6 or \
                  mac-address"
             ),
         }
     }
     if name.is_empty() {
-        bail!("--network {text}: the network's name is missing");
+        bail!("invalid --network {text}: a network name is required");
     }
     let has_addresses = addresses != json!({});
     set(
@@ -181,7 +181,7 @@ fn parse_network(text: &str) -> Result<(String, Value)> {
     Ok((name, endpoint))
 }
 
-/// The targets of a value of `--publish`, each with its port of the node.
+/// Parses a `--publish` value into container ports and their host bindings.
 fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
     let (ports, protocol) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let (before, target) = ports.rsplit_once(':').unwrap_or(("", ports));
@@ -194,13 +194,16 @@ fn parse_publish(text: &str) -> Result<Vec<(String, Value)>> {
         return Ok(targets.into_iter().map(|target| (target, binding(published))).collect());
     }
     if usize::from(last - first) + 1 != targets.len() {
-        bail!("invalid port ranges \"{text}\": both must be of one length, or the target one port");
+        bail!(
+            "invalid port ranges \"{text}\": expected ranges of equal length or a single target \
+             port"
+        );
     }
     let pairs = (first..=last).zip(targets);
     Ok(pairs.map(|(port, target)| (target, binding(&port.to_string()))).collect())
 }
 
-/// `80`, `80-81` or `80/udp` as `80/tcp` and so on. The value of the flag is `text`.
+/// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `text` is the full flag value, used in errors.
 fn parse_targets(text: &str, ports: &str) -> Result<Vec<String>> {
     let (ports, protocol) = ports.rsplit_once('/').unwrap_or((ports, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
@@ -216,7 +219,8 @@ fn parse_range(text: &str, ports: &str) -> Result<(u16, u16)> {
     let range = first.parse().ok().zip(last.parse().ok());
     range.filter(|(first, last)| *first > 0 && first <= last).with_context(|| {
         format!(
-            "invalid port \"{text}\": want numbers from 1 to 65535, or ranges such as 8080-8081"
+            "invalid port \"{text}\": expected a number from 1 to 65535 or a range such as \
+             8080-8081"
         )
     })
 }
@@ -240,7 +244,7 @@ mod tests {
         assert_eq!(parse("[::1]:8080:80"), "::1:8080>80/tcp");
         assert_eq!(parse("127.0.0.1::80"), "127.0.0.1:>80/tcp");
         assert_eq!(parse("8000-8001:80-81"), ":8000>80/tcp :8001>81/tcp");
-        // Any free one of these.
+        // Binds any free port in the range.
         assert_eq!(parse("8000-8010:80"), ":8000-8010>80/tcp");
         for invalid in ["x", "0", "80:", "8000-8001:80-82", "80/icmp", "70000:80"] {
             assert!(parse_publish(invalid).is_err(), "{invalid}");

@@ -1,4 +1,4 @@
-//! Flags for the first process, its health and its log.
+//! Flags for the main process, health check and logging.
 
 use std::time::Duration;
 
@@ -13,80 +13,80 @@ use crate::service::{parse_env, read_env_file};
 
 #[derive(Args, Debug)]
 pub struct ProcessFlags {
-    /// Environment variable KEY=VALUE; KEY alone takes the value it has here; repeatable
+    /// Set an environment variable (KEY alone uses the local value, repeatable)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// File with environment variables; repeatable
+    /// Read in a file of environment variables (repeatable)
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Program in place of the image's entrypoint; "" for none
-    #[arg(long, value_name = "PROGRAM")]
+    /// Overwrite the default ENTRYPOINT of the image ("" to clear it)
+    #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Folder it runs in
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// User it runs as: NAME|UID[:GROUP|GID]
+    /// Username or UID (format: NAME|UID[:GROUP|GID])
     #[arg(short, long)]
     user: Option<String>,
-    /// Further group of the process; repeatable
+    /// Add a supplementary group (repeatable)
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Keep standard input open, and pass it on
+    /// Keep STDIN open and forward it to the container
     #[arg(short, long)]
     pub interactive: bool,
-    /// Give it a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     pub tty: bool,
-    /// Run a small init as the container's first process
+    /// Run an init process as PID 1 inside the container
     #[arg(long)]
     init: bool,
-    /// Label of the container; repeatable
+    /// Set a container label (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Signal that asks it to stop
+    /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
-    /// Seconds until it is killed after that
+    /// Timeout (in seconds) to stop the container
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     stop_timeout: Option<i64>,
-    /// Where its output is kept: json-file, local or none
+    /// Logging driver for the container ("json-file", "local", "none")
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Option for its log, as max-size=10m; repeatable
+    /// Set a log driver option (e.g., max-size=10m, repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
     #[command(flatten)]
     health: HealthFlags,
 }
 
-/// Those of a health check.
+/// Health check options.
 #[derive(Args, Debug)]
 struct HealthFlags {
-    /// Command that tells whether the container is healthy, run by a shell
+    /// Shell command to run to check health
     #[arg(long, value_name = "COMMAND")]
     health_cmd: Option<String>,
-    /// Time between two checks
+    /// Time between running the check
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_interval: Option<Duration>,
-    /// How long a check may take
+    /// Maximum time to allow one check to run
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_timeout: Option<Duration>,
-    /// Time after the start in which failures do not count
+    /// Start period during which failed checks are not counted
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_period: Option<Duration>,
-    /// Time between two checks in the start period
+    /// Time between running the check during the start period
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_interval: Option<Duration>,
-    /// Failures in a row that make the container unhealthy
+    /// Consecutive failures needed to report unhealthy
     #[arg(long, value_name = "N")]
     health_retries: Option<u32>,
-    /// No health check, whatever the image says
+    /// Disable any container-specified HEALTHCHECK
     #[arg(long)]
     no_healthcheck: bool,
 }
 
 impl ProcessFlags {
-    /// Somebody listens from the start if the container `is_attached`.
+    /// Adds the flags to the request. `is_attached` indicates that a client will attach before the container starts.
     pub fn apply(&self, is_attached: bool, config: &mut Value, host: &mut Value) -> Result<()> {
         let mut env = Vec::new();
         for file in &self.env_file {

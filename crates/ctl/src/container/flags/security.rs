@@ -1,4 +1,4 @@
-//! Flags for what a container may do on its node, and what it shares with others there.
+//! Flags for privileges, devices and namespaces.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -9,43 +9,43 @@ use crate::input;
 
 #[derive(Args, Debug)]
 pub struct SecurityFlags {
-    /// Give it all rights and all devices of its node: root inside is root there
+    /// Grant all privileges and host devices to the container (equivalent to root on the node)
     #[arg(long)]
     privileged: bool,
-    /// Add a Linux capability; repeatable
+    /// Add a Linux capability (repeatable)
     #[arg(long, value_name = "CAPABILITY")]
     cap_add: Vec<String>,
-    /// Drop a Linux capability; repeatable
+    /// Drop a Linux capability (repeatable)
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Security option, as no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE; repeatable
+    /// Set a security option (no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE; repeatable)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Device of the node, as /dev/PATH[:/dev/PATH[:rwm]] or VENDOR/CLASS=NAME (CDI); repeatable
+    /// Add a host device to the container (format: /dev/PATH[:/dev/PATH[:rwm]], or VENDOR/CLASS=NAME for CDI; repeatable)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
-    /// Rule for devices, as 'c 42:* rmw'; repeatable
+    /// Add a rule to the cgroup allowed devices list (e.g., 'c 42:* rmw', repeatable)
     #[arg(long, value_name = "RULE")]
     device_cgroup_rule: Vec<String>,
-    /// GPUs: all, a number, or device=NAME
+    /// GPU devices to add to the container ("all", a count, or device=NAME)
     #[arg(long, value_name = "GPUS")]
     gpus: Option<String>,
-    /// Kernel setting; repeatable
+    /// Set a kernel parameter (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl: Vec<String>,
-    /// Whose processes it sees: host or container:NAME
+    /// PID namespace to use ("host", "container:NAME")
     #[arg(long, value_name = "MODE")]
     pid: Option<String>,
-    /// Whose shared memory it uses: host, private, shareable, none or container:NAME
+    /// IPC mode to use ("host", "private", "shareable", "none", "container:NAME")
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
-    /// Whose hostname it has: host
+    /// UTS namespace to use ("host")
     #[arg(long, value_name = "MODE")]
     uts: Option<String>,
-    /// Whose users it has: host
+    /// User namespace to use ("host")
     #[arg(long, value_name = "MODE")]
     userns: Option<String>,
-    /// Whose cgroups it sees: host or private
+    /// Cgroup namespace to use ("host", "private")
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<String>,
 }
@@ -84,7 +84,7 @@ impl SecurityFlags {
     }
 }
 
-/// `PATH[:PATH][:rwm]`
+/// Parses a device mapping: `PATH[:PATH][:rwm]`.
 fn parse_device(text: &str) -> Value {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, permissions) = match parts[..] {
@@ -96,12 +96,12 @@ fn parse_device(text: &str) -> Value {
     json!({ "PathOnHost": source, "PathInContainer": target, "CgroupPermissions": permissions })
 }
 
-/// A profile is sent as it is in the file, which the node may not have.
+/// Inlines a seccomp profile, because the file may not exist on the node.
 fn parse_security_opt(option: &str) -> Result<String> {
     match option.split_once('=') {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {
             let profile = input::read_text(file);
-            Ok(format!("seccomp={}", profile.with_context(|| format!("cannot read {file}"))?))
+            Ok(format!("seccomp={}", profile.with_context(|| format!("failed to read {file}"))?))
         }
         _ => Ok(option.to_owned()),
     }
@@ -114,7 +114,7 @@ fn parse_gpus(text: &str) -> Result<Value> {
         ("all", ..) => request["Count"] = json!(-1),
         (_, Ok(count), _) => request["Count"] = json!(count),
         (_, _, Some(names)) => request["DeviceIDs"] = json!(names.split(',').collect::<Vec<_>>()),
-        _ => bail!("invalid --gpus \"{text}\": want all, a number, or device=NAME"),
+        _ => bail!("invalid --gpus \"{text}\": expected all, a number, or device=NAME"),
     }
     Ok(request)
 }

@@ -1,4 +1,4 @@
-//! Flags for volumes and other mounts.
+//! Volume and mount flags.
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -10,22 +10,22 @@ use super::{list, set};
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {
-    /// Volume or folder of the node, as [SOURCE:]TARGET[:ro]; repeatable
+    /// Mount a volume or host directory (format: [SOURCE:]TARGET[:ro], repeatable)
     #[arg(short, long, value_name = "VOLUME")]
     volume: Vec<String>,
-    /// Mount, as type=volume|bind|tmpfs,source=…,target=…; repeatable
+    /// Attach a filesystem mount (format: type=volume|bind|tmpfs,source=...,target=..., repeatable)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount: Vec<Mount>,
-    /// Folder in memory, as TARGET[:OPTIONS]; repeatable
+    /// Mount a tmpfs directory (format: TARGET[:OPTIONS], repeatable)
     #[arg(long, value_name = "TARGET")]
     tmpfs: Vec<String>,
-    /// Mount the volumes of another container too; repeatable
+    /// Mount volumes from the specified container (repeatable)
     #[arg(long, value_name = "CONTAINER[:ro]")]
     volumes_from: Vec<String>,
-    /// Driver of volumes that are made for it
+    /// Driver for volumes created for the container
     #[arg(long, value_name = "DRIVER")]
     volume_driver: Option<String>,
-    /// Mount the root file system read-only
+    /// Mount the container's root filesystem as read-only
     #[arg(long)]
     read_only: bool,
 }
@@ -53,7 +53,7 @@ impl StorageFlags {
         Ok(())
     }
 
-    /// They are the same in the requests for containers and for services.
+    /// Encodes the mounts through a task spec, because containers and services use the same format.
     fn mounts(&self) -> Result<Value> {
         let mut mounts = self.mount.clone();
         for mount in &mut mounts {
@@ -65,13 +65,14 @@ impl StorageFlags {
     }
 }
 
-/// A source that begins with `.` is a path here. Nodes know only whole ones.
+/// Resolves a relative source (`.` or `..`) against the current directory, because nodes require absolute paths.
 fn absolute_source(source: &str) -> Result<String> {
     let (path, rest) = source.split_at(source.find(':').unwrap_or(source.len()));
     if !matches!(path.split('/').next(), Some("." | "..")) {
         return Ok(source.to_owned());
     }
-    let dir = std::fs::canonicalize(path).with_context(|| format!("cannot mount {path}"))?;
+    let dir = std::fs::canonicalize(path)
+        .with_context(|| format!("failed to resolve mount source {path}"))?;
     Ok(format!("{}{rest}", dir.display()))
 }
 

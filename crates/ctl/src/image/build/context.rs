@@ -1,4 +1,4 @@
-//! The folder that is built, as an archive without what `.dockerignore` leaves out.
+//! Packs the build context into a tar archive, honoring `.dockerignore`.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -12,27 +12,27 @@ use tokio::sync::mpsc;
 
 use super::{DOCKERFILE, STDIN_PATH};
 
-/// Bytes that are sent at once.
+/// Upload buffer size in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// The attribute with what a program may do more than its user, and its most bytes.
+/// Extended attribute that stores file capabilities, and its maximum size in bytes.
 const CAPABILITY_XATTR: &str = "security.capability";
 const MAX_CAPABILITY_LEN: usize = 64;
 const IGNORE_FILE: &str = ".dockerignore";
-/// The name of a Dockerfile that is not in the folder.
+/// Archive name for a Dockerfile that is not part of the context.
 const EXTERNAL_DOCKERFILE: &str = ".dockerfile.sent";
 
-/// A folder and its Dockerfile.
+/// Build context directory and its Dockerfile.
 pub struct BuildContext {
-    /// None if there is nothing but the Dockerfile.
+    /// `None` if the build has only a Dockerfile.
     dir: Option<PathBuf>,
     ignore: Ignore,
-    /// The text of the Dockerfile, and its name in the archive.
+    /// Dockerfile contents, and the file's name in the archive.
     pub dockerfile: String,
     pub dockerfile_name: String,
 }
 
 impl BuildContext {
-    /// `typed` is a Dockerfile that is in no file.
+    /// Opens the context. `inline` is a Dockerfile that was read from stdin.
     pub fn open(dir: &Path, file: Option<&Path>, inline: Option<&str>) -> Result<Self> {
         if dir == Path::new(STDIN_PATH) {
             let dockerfile = inline.unwrap_or_default().to_owned();
@@ -40,13 +40,14 @@ impl BuildContext {
             return Ok(Self { dir: None, ignore, dockerfile, dockerfile_name });
         }
         if !dir.is_dir() {
-            bail!("{} is no folder", dir.display());
+            bail!("{} is not a directory", dir.display());
         }
         let default = dir.join(DOCKERFILE);
         let file = file.unwrap_or(&default);
         let dockerfile = match inline {
             Some(text) => text.to_owned(),
-            None => fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?,
+            None => fs::read_to_string(file)
+                .with_context(|| format!("failed to read {}", file.display()))?,
         };
         let per_file = PathBuf::from(format!("{}{IGNORE_FILE}", file.display()));
         let patterns = [per_file, dir.join(IGNORE_FILE)].into_iter().find(|path| path.exists());
@@ -64,18 +65,18 @@ impl BuildContext {
         Ok(Self { dir: Some(dir), ignore, dockerfile, dockerfile_name })
     }
 
-    /// Sends the archive. Blocks while the node is slow.
+    /// Streams the archive to `sender`, blocking while the channel is full.
     pub fn pack(self, sender: mpsc::Sender<io::Result<Bytes>>) -> Result<()> {
         let mut archive =
             Builder::new(BufWriter::with_capacity(BUFFER_SIZE, ChannelWriter(sender.clone())));
         archive.follow_symlinks(false);
         let result = self.append_all(&mut archive);
         if result.as_ref().is_err_and(|error| !is_broken_pipe(error)) {
-            // The archive completes itself when it is dropped: the node would take a part for the whole.
-            let _ = sender.blocking_send(Err(io::Error::other("the folder cannot be read")));
+            // Fail the body explicitly: the builder finishes the archive on drop, so the node would accept a partial context.
+            let _ = sender.blocking_send(Err(io::Error::other("failed to read build context")));
         }
         match result.and_then(|()| Ok(archive.into_inner()?.flush()?)) {
-            // The node has refused the build, and says why.
+            // The node rejected the build; its response contains the error.
             Err(error) if is_broken_pipe(&error) => Ok(()),
             result => result,
         }
@@ -86,7 +87,7 @@ impl BuildContext {
             self.add_dir(archive, dir)?;
         }
         if self.dockerfile_name == EXTERNAL_DOCKERFILE {
-            // The node takes it away, so that no image has it.
+            // List the file in `.dockerignore`, so that the node excludes it from the image.
             add(archive, EXTERNAL_DOCKERFILE, &self.dockerfile)?;
             add(archive, IGNORE_FILE, &format!("{EXTERNAL_DOCKERFILE}\n{IGNORE_FILE}\n"))?;
         }
@@ -102,7 +103,7 @@ impl BuildContext {
                 let (path, kind) = (dir.join(entry.file_name()), entry.file_type()?);
                 let is_ignored = self.ignore.ignores(&path.to_string_lossy());
                 if kind.is_dir() {
-                    // An exception may be further below.
+                    // Descend into ignored directories too, because an exception may match below.
                     pending.push(path.clone());
                 }
                 if is_ignored {
@@ -120,10 +121,10 @@ impl BuildContext {
                     false if kind.is_dir() || kind.is_symlink() => {
                         archive.append_path_with_name(&source, &path)
                     }
-                    // Sockets and devices mean nothing elsewhere.
+                    // Skip sockets and devices, which are specific to this host.
                     false => Ok(()),
                 };
-                result.with_context(|| format!("pack {}", source.display()))?;
+                result.with_context(|| format!("failed to archive {}", source.display()))?;
             }
         }
         Ok(())

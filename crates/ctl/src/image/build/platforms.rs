@@ -1,5 +1,5 @@
-//! Images for several platforms. Each is built on a node of its kind if the cluster has one, and otherwise on the connected node,
-//! which needs an emulator for commands. Then they get one name.
+//! Multi-platform builds. Each image is built on a node with a matching platform, or else on the connected node, which
+//! requires an emulator for `RUN_DURATION` instructions. The images are then combined into a manifest list.
 
 use anyhow::{Result, bail};
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use crate::engine::{Engine, path};
 use crate::image::{copy, tag};
 use crate::output;
 
-/// Builds an image for each platform, and gives the digest of their index.
+/// Builds an image for each platform and returns the digest of the index.
 pub async fn build(
     flags: &BuildFlags,
     client: &Client,
@@ -21,13 +21,15 @@ pub async fn build(
     progress: ProgressOutput,
 ) -> Result<String> {
     if flags.node.is_set() {
-        bail!("--node and several platforms cannot be used together: each has its own node");
+        bail!(
+            "--node cannot be used with multiple platforms: a node is selected for each platform"
+        );
     }
     let Some((name, extra_tags)) = flags.tag.split_first() else {
-        bail!("an image for several platforms needs a name: give it one with --tag");
+        bail!("a multi-platform image requires a name: specify one with --tag");
     };
     let (local_id, local_engine) = (client.info().await?.node_id, Engine::new(client, None));
-    // A worker does not know the others.
+    // Workers cannot list nodes.
     let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
         Ok(response) => response.nodes,
         Err(_) => Vec::new(),
@@ -66,7 +68,7 @@ struct ImagePlatform {
     architecture: String,
 }
 
-/// Rejects an image for another platform than the node was asked to build. It would replace that platform's image in the index.
+/// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
 fn check_platform(image: &ImagePlatform, platform: &str, node: &str) -> Result<()> {
     if !is_platform(platform, &image.os, &image.architecture) {
         let actual = format!("{}/{}", image.os, image.architecture);
@@ -81,8 +83,8 @@ fn is_platform(platform: &str, os: &str, arch: &str) -> bool {
     parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
 }
 
-/// The node to build on if it is not the connected one. Managers are preferred, because that node receives the build's context
-/// and secrets, and determines the image.
+/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the builder receives
+/// the context and secrets and controls the image content.
 fn node_for<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
     let is_match = |node: &&Node| {
         let reported =

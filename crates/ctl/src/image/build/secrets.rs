@@ -1,4 +1,4 @@
-//! Secrets for a build, by their ids. They go to the node with the request, and no image has them.
+//! Build secrets. They are sent to the node with the request and never stored in an image.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use anyhow::{Context, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 
-/// Most bytes of all secrets: they come in the head of a request.
+/// Maximum total size of secrets in bytes, limited because they are sent in a request header.
 const MAX_TOTAL_SIZE: usize = 32 << 10;
 
-/// Reads `id=NAME,src=FILE`, `id=NAME,env=VARIABLE`, or a name that is both.
+/// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers to the variable or
+/// file of that name.
 pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
     let (mut secrets, mut length) = (BTreeMap::new(), 0);
     for text in args {
@@ -20,11 +21,13 @@ pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
                 Some(("src" | "source", path)) => file = Some(path),
                 Some(("env", name)) => variable = Some(name),
                 Some(("type", "file" | "env")) => {}
-                _ => bail!("invalid --secret '{text}': want id=NAME, and src=FILE or env=VARIABLE"),
+                _ => bail!(
+                    "invalid --secret '{text}': expected id=NAME with src=FILE or env=VARIABLE"
+                ),
             }
         }
         if id.is_empty() {
-            bail!("invalid --secret '{text}': it has no id");
+            bail!("invalid --secret '{text}': id is required");
         }
         let value = match (variable, file) {
             (Some(name), _) => std::env::var(name).ok().map(String::into_bytes),
@@ -33,14 +36,15 @@ pub fn read(args: &[String]) -> Result<BTreeMap<String, String>> {
             }
             (None, file) => {
                 let file = file.unwrap_or(id);
-                Some(std::fs::read(file).with_context(|| format!("read the secret {file}"))?)
+                Some(std::fs::read(file).with_context(|| format!("failed to read secret {file}"))?)
             }
         };
-        let value =
-            value.with_context(|| format!("--secret '{text}': there is no such variable"))?;
+        let value = value.with_context(|| {
+            format!("invalid --secret '{text}': environment variable is not set")
+        })?;
         length += value.len();
         if length > MAX_TOTAL_SIZE {
-            bail!("secrets are longer than {MAX_TOTAL_SIZE} bytes in all");
+            bail!("total size of secrets exceeds {MAX_TOTAL_SIZE} bytes");
         }
         secrets.insert(id.to_owned(), URL_SAFE.encode(value));
     }
@@ -58,9 +62,11 @@ mod tests {
         std::fs::write(&file, "k").unwrap();
         let text = format!("id=a,src={}", file.display());
         assert_eq!(read(&[text]).unwrap()["a"], URL_SAFE.encode("k"));
-        for (invalid, expected) in
-            [("a", "want id"), ("src=x", "no id"), ("id=/no/file", "read the secret")]
-        {
+        for (invalid, expected) in [
+            ("a", "expected id"),
+            ("src=x", "id is required"),
+            ("id=/no/file", "failed to read secret"),
+        ] {
             let error = read(&[invalid.to_owned()]).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }

@@ -1,11 +1,11 @@
-//! The progress of a job. Its tasks must complete, and the manager says when the run is over.
+//! Job progress. Tasks must complete, and the manager reports when a run has finished.
 
 use swarm_api::{JobStatus, RestartCondition, RestartPolicy, RunState};
 
 use super::{Observation, Progress, ProgressState, Status, by_slot, slot_status};
 
 impl ProgressState {
-    /// The progress of the newest run.
+    /// Returns the progress of the most recent run.
     pub(super) fn job_progress(
         &mut self,
         observed: &Observation<'_>,
@@ -14,13 +14,13 @@ impl ProgressState {
         let slots = by_slot(observed.tasks);
         let run = job_status.runs.last().cloned().unwrap_or_default();
         let status = match run.state() {
-            // It never ran, and its schedule was removed.
+            // The job never ran and its schedule was removed.
             _ if job_status.runs.is_empty() => Status::Done,
             RunState::Complete => Status::Done,
             RunState::Failed => Status::Failed(format!("job failed: {}", run.message)),
-            RunState::Replaced => Status::Failed(format!("job ended early: {}", run.message)),
+            RunState::Replaced => Status::Failed(format!("job terminated early: {}", run.message)),
             RunState::Active => {
-                // The manager reports when no attempts are left, so there is no limit here.
+                // No attempt limit here: the manager reports when the attempts are exhausted.
                 let unlimited = RestartPolicy {
                     condition: RestartCondition::OnFailure.into(),
                     ..Default::default()

@@ -1,4 +1,4 @@
-//! The course of a wait, from made-up answers of a manager.
+//! Progress tracking tests with simulated manager responses.
 
 use prost_types::Timestamp;
 use swarm_api::{
@@ -165,7 +165,7 @@ fn one_shot_task_result_determines_status() {
     assert_eq!(evaluate(&service(1), &[completed]).status, Status::InProgress);
     let progress = evaluate(&once_only, &[failed(1, 1)]);
     let Status::Failed(reason) = progress.status else { panic!("{progress:?}") };
-    assert_eq!(reason, "web.1: failed: task: non-zero exit (1) (the restart condition is none)");
+    assert_eq!(reason, "web.1: failed: task: non-zero exit (1) (restart condition is none)");
 }
 
 #[test]
@@ -208,9 +208,9 @@ fn repeated_successful_exits_fail_with_hint() {
         advance(&mut tracker, &service, &tasks, 1).status
     };
     let Status::Failed(text) = status_for(RestartCondition::Any) else {
-        panic!("it is waited for")
+        panic!("wait should have failed")
     };
-    assert!(text.starts_with("web.1: its program ended 3 times"), "{text}");
+    assert!(text.starts_with("web.1: process exited successfully 3 times"), "{text}");
     assert!(!matches!(status_for(RestartCondition::OnFailure), Status::Failed(_)));
 }
 
@@ -219,7 +219,7 @@ fn ignores_failures_from_before_deploy() {
     let tasks = [failed(1, 1), failed(1, 2), failed(1, 3), failed(1, 4)];
     let mut tracker = ProgressState::new(false, true, Some(3));
     assert_eq!(advance(&mut tracker, &service(1), &tasks[..3], 0).status, Status::InProgress);
-    // Without an end of the cause, one more failure is enough.
+    // If the cause persists, one more failure aborts the wait.
     let progress = advance(&mut tracker, &service(1), &tasks, 1);
     assert!(matches!(progress.status, Status::Failed(_)), "{progress:?}");
 }

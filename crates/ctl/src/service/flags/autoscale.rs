@@ -1,13 +1,13 @@
-//! The value of `--autoscale`.
+//! Parser for `--autoscale`.
 
 use anyhow::{Context, Result, bail};
 use swarm_api::Autoscale;
 
-/// The requested rule; `None` turns autoscaling off.
+/// An autoscaling rule. `None` disables autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rule(pub Option<Autoscale>);
 
-/// Reads `min=2,max=10,cpu=70%,cooldown=1m` or `off`.
+/// Parses `min=2,max=10,cpu=70%,cooldown=1m` or `off`.
 pub fn parse(text: &str) -> Result<Rule> {
     if text == "off" {
         return Ok(Rule(None));
@@ -16,14 +16,15 @@ pub fn parse(text: &str) -> Result<Rule> {
     for part in text.split(',') {
         let (key, value) =
             part.split_once('=').with_context(|| format!("\"{part}\": {EXPECTED_FORMAT}"))?;
-        let number = || value.parse().with_context(|| format!("{key}: \"{value}\" is no number"));
+        let number = || value.parse().with_context(|| format!("{key}: invalid number \"{value}\""));
         match key {
             "min" => rule.min = number()?,
             "max" => rule.max = number()?,
             "cpu" => {
                 let percent = value.strip_suffix('%').and_then(|number| number.parse().ok());
-                rule.cpu_percent =
-                    percent.with_context(|| format!("cpu: want 70%, not \"{value}\""))?;
+                rule.cpu_percent = percent.with_context(|| {
+                    format!("cpu: invalid value \"{value}\": expected a percentage such as 70%")
+                })?;
             }
             "cooldown" => {
                 let cooldown = swarm_api::duration::parse(value)?;
@@ -33,12 +34,12 @@ pub fn parse(text: &str) -> Result<Rule> {
         }
     }
     if rule.max == 0 || rule.cpu_percent == 0 {
-        bail!("max and cpu are needed: {EXPECTED_FORMAT}");
+        bail!("max and cpu are required: {EXPECTED_FORMAT}");
     }
     Ok(Rule(Some(rule)))
 }
 
-const EXPECTED_FORMAT: &str = "want min=2,max=10,cpu=70%[,cooldown=1m], or off";
+const EXPECTED_FORMAT: &str = "expected min=2,max=10,cpu=70%[,cooldown=1m] or off";
 
 #[cfg(test)]
 mod tests {
@@ -51,11 +52,11 @@ mod tests {
         assert_eq!(rule.cooldown.unwrap().seconds, 30);
         assert_eq!(parse("off").unwrap(), Rule(None));
         for (input, expected) in [
-            ("max=3", "max and cpu are needed"),
-            ("max=3,cpu=70", "want 70%, not \"70\""),
-            ("max=many,cpu=1%", "\"many\" is no number"),
+            ("max=3", "max and cpu are required"),
+            ("max=3,cpu=70", "invalid value \"70\": expected a percentage"),
+            ("max=many,cpu=1%", "invalid number \"many\""),
             ("max=3,cpu=1%,memory=1%", "unknown key \"memory\""),
-            ("3", "want min=2"),
+            ("3", "expected min=2"),
         ] {
             let error = format!("{:#}", parse(input).unwrap_err());
             assert!(error.contains(expected), "{input}: {error}");

@@ -1,4 +1,4 @@
-//! Flags for the container's process and its environment.
+//! Options for the container process and its environment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,83 +11,82 @@ use swarm_api::{
 
 use crate::input;
 
-/// The value that restores the image's own entrypoint.
+/// Value that restores the image's default entrypoint.
 const RESET: &str = "RESET";
 
-/// The value that takes all devices away.
+/// Value of `--device` that removes all devices.
 const NO_DEVICE: &str = "none";
 
-/// Flags of both commands.
+/// Container options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ContainerFlags {
-    /// Working directory
+    /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// User, as NAME|UID[:GROUP|GID]
+    /// Username or UID (format: NAME|UID[:GROUP|GID])
     #[arg(short, long)]
     user: Option<String>,
-    /// Hostname of the container
+    /// Container hostname
     #[arg(long)]
     hostname: Option<String>,
-    /// Program in place of the image's entrypoint, with shell quoting; "" for none (then a command must
-    /// be given), RESET for the image's own again
+    /// Overwrite the default ENTRYPOINT of the image, using shell quoting ("" clears it and requires a command, RESET
+    /// restores the default)
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Run a small init as the container's first process
+    /// Use an init inside each service container to forward signals and reap processes
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     init: Option<bool>,
-    /// Give the process a terminal, as some programs want one for their output
+    /// Allocate a pseudo-TTY
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true",
           require_equals = true)]
     tty: Option<bool>,
-    /// Mount the root file system read-only
+    /// Mount the container's root filesystem as read only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     read_only: Option<bool>,
-    /// Signal that asks the process to stop
+    /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
-    /// How long to wait before the process is killed (10s)
+    /// Time to wait before force killing a container (default 10s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     stop_grace_period: Option<Duration>,
-    /// Add a Linux capability; repeatable
+    /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_add: Vec<String>,
-    /// Drop a Linux capability; repeatable
+    /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Security option; repeatable: no-new-privileges[=false], seccomp=FILE|unconfined|builtin,
-    /// apparmor=PROFILE|unconfined|default
+    /// Security options (no-new-privileges[=false], seccomp=FILE|unconfined|builtin, apparmor=PROFILE|unconfined|default)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Whose users the container has: "host" (root inside is root on the node), "private" (its own, nobody on the node),
-    /// "auto" (private where that can be) or "default" (see 'update --default-userns')
+    /// User namespace to use: "host" (container root is root on the node), "private" (container users are unprivileged
+    /// on the node), "auto" (private if possible) or "default" (see 'update --default-userns')
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     userns: Option<Userns>,
-    /// What the container gets that mounts /var/run/docker.sock, Docker's API of the cluster: "full" (all that root can do, on
-    /// every node), "read-only", "off" (it does not run) or "default" (see 'update --default-docker-socket')
+    /// Docker API access for containers that mount /var/run/docker.sock: "full" (root access to every node),
+    /// "read-only", "off" (the container is not started) or "default" (see 'update --default-docker-socket')
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     docker_socket: Option<DockerSocket>,
-    /// Give the container all rights and all devices of its node: root inside is root there
+    /// Give the container all capabilities and host devices (equivalent to root on the node)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     privileged: Option<bool>,
-    /// Give the container a device of its node, as /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; repeatable; "none"
-    /// takes all away
+    /// Add a host device to the container (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; "none" removes
+    /// all devices)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
-    /// Whose processes the container sees: "host" (all of its node) or "private" (its own)
+    /// PID namespace to use
     #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
     pid: Option<String>,
-    /// Whose shared memory and semaphores it uses: "host" (its node's) or "private" (its own)
+    /// IPC namespace to use
     #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
     ipc: Option<String>,
-    /// Preference of the kernel when memory runs out (-1000 to 1000)
+    /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "N", allow_negative_numbers = true,
           value_parser = clap::value_parser!(i64).range(-1000..=1000))]
     oom_score_adj: Option<i64>,
 }
 
 impl ContainerFlags {
-    /// Writes the given flags into `container`.
+    /// Applies the specified options to `container`.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
         let string_fields = [
             (&self.workdir, &mut container.dir),
@@ -153,8 +152,8 @@ impl ContainerFlags {
         Ok(())
     }
 
-    /// Changes the capabilities. Dropping one that was added before only removes it from the added ones, and the other way
-    /// round. One that is given both ways is added.
+    /// Applies `--cap-add` and `--cap-drop`. Dropping a previously added capability only removes it from the add list,
+    /// and vice versa. A capability passed to both options is added.
     fn apply_capabilities(&self, container: &mut ContainerSpec) {
         let mut add: BTreeSet<String> = container.cap_add.drain(..).collect();
         let mut drop: BTreeSet<String> = container.cap_drop.drain(..).collect();
@@ -181,7 +180,7 @@ impl ContainerFlags {
     }
 }
 
-/// Normalises names: `net_admin` is `CAP_NET_ADMIN`.
+/// Normalizes capability names, e.g. `net_admin` to `CAP_NET_ADMIN`.
 fn normalize_capabilities(names: &[String]) -> BTreeSet<String> {
     names
         .iter()

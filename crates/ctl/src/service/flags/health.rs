@@ -1,4 +1,4 @@
-//! Flags for the container's health check.
+//! Health check options.
 
 use std::time::Duration;
 
@@ -6,31 +6,31 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{ContainerSpec, HealthConfig};
 
-/// Shortest allowed time.
+/// Minimum non-zero value of a health check duration.
 const MIN_DURATION: Duration = Duration::from_millis(1);
 
-/// Flags of both commands.
+/// Health check options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct HealthFlags {
-    /// Command that tells whether the container is healthy, run by a shell
+    /// Shell command to run to check health
     #[arg(long, value_name = "COMMAND")]
     health_cmd: Option<String>,
-    /// Time between two checks (30s)
+    /// Time between running the check (default 30s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_interval: Option<Duration>,
-    /// How long a check may take (30s)
+    /// Maximum time to allow one check to run (default 30s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_timeout: Option<Duration>,
-    /// Time after the start in which failures do not count (0s)
+    /// Start period for the container to initialize before failures are counted (default 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_period: Option<Duration>,
-    /// Time between two checks in the start period (5s)
+    /// Time between running the check during the start period (default 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_interval: Option<Duration>,
-    /// Failures in a row that make the container unhealthy (3)
+    /// Consecutive failures needed to report unhealthy (default 3)
     #[arg(long, value_name = "N")]
     health_retries: Option<u32>,
-    /// No health check, whatever the image says
+    /// Disable any container-specified HEALTHCHECK
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     no_healthcheck: Option<bool>,
 }
@@ -50,7 +50,7 @@ impl HealthFlags {
         all.into_iter().filter_map(|(name, duration)| duration.map(|t| (name, t))).collect()
     }
 
-    /// Writes the given flags into `container`.
+    /// Applies the specified options to `container`.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
         if self.no_healthcheck == Some(true) {
             if self.has_options() {
@@ -64,7 +64,7 @@ impl HealthFlags {
             return Ok(());
         }
         for (name, duration) in self.durations() {
-            // Zero stands for the image's value.
+            // Zero inherits the value from the image.
             if duration < MIN_DURATION && !duration.is_zero() {
                 bail!("{name} cannot be less than 1ms");
             }

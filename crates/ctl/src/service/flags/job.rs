@@ -1,4 +1,4 @@
-//! Flags for jobs: how many tasks run at a time, and the schedule.
+//! Job options: concurrency and schedule.
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
@@ -6,36 +6,36 @@ use swarm_api::{Concurrency, Schedule, ServiceSpec, service_spec};
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 enum ConcurrencyFlag {
-    /// The new run is left out
+    /// Skip the new run
     Forbid,
-    /// Both go on
+    /// Allow concurrent runs
     Allow,
-    /// The earlier run is ended
+    /// Stop the previous run
     Replace,
 }
 
-/// Flags of both commands.
+/// Job options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct JobFlags {
-    /// Tasks of a replicated job that may run at the same time (all)
+    /// Number of job tasks to run concurrently (default equal to --replicas)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_concurrent: Option<u64>,
-    /// When a job runs by itself, as cron has it: "*/5 * * * *"; "" for no more
+    /// Run the job on a cron schedule, e.g. "*/5 * * * *" ("" removes the schedule)
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
-    /// Time zone of the schedule, such as Europe/Berlin (UTC)
+    /// Time zone of the schedule, e.g. Europe/Berlin (default UTC)
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
-    /// When a scheduled run is due and an earlier one goes on (forbid)
+    /// Action when a scheduled run is due while a previous run is active (default "forbid")
     #[arg(long, value_enum, value_name = "POLICY")]
     concurrency: Option<ConcurrencyFlag>,
-    /// Ended runs of a scheduled job that are kept (5)
+    /// Number of finished runs to retain for a scheduled job (default 5)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     history: Option<u32>,
 }
 
 impl JobFlags {
-    /// Writes the given flags into `spec`.
+    /// Applies the specified options to `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         match (self.max_concurrent, &mut spec.mode) {
             (None, _) => {}
@@ -55,7 +55,7 @@ impl JobFlags {
             self.timezone.is_some() || self.concurrency.is_some() || self.history.is_some();
         let Some(schedule) = schedule else {
             if has_options {
-                bail!("--timezone, --concurrency and --history need --schedule");
+                bail!("--timezone, --concurrency and --history require --schedule");
             }
             return Ok(());
         };

@@ -1,4 +1,4 @@
-//! Parses the values of repeatable flags, and adds them to a spec or removes them.
+//! Parses the values of repeatable options and applies them to a spec.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,24 +10,24 @@ use swarm_api::{
 
 use crate::input;
 
-/// Parses `KEY=VALUE`. A key alone takes its value from `own`, the caller's environment, or is left out.
+/// Parses `KEY=VALUE` entries. A bare key takes its value from `lookup` and is omitted if unset.
 pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
     let mut entries = Vec::new();
     for flag in flags {
         match flag.split_once('=') {
             Some(("", _)) => bail!("invalid environment variable: {flag}"),
             Some(_) => entries.push(flag.clone()),
-            None if flag.is_empty() => bail!("invalid environment variable: it has no name"),
+            None if flag.is_empty() => bail!("invalid environment variable: name is empty"),
             None => entries.extend(lookup(flag).map(|value| format!("{flag}={value}"))),
         }
     }
     Ok(entries)
 }
 
-/// Variables of an `--env-file`.
+/// Reads the variables of an `--env-file`.
 pub fn read_env_file(path: &str) -> Result<Vec<String>> {
     let text = String::from_utf8(input::read_file(path)?);
-    let text = text.map_err(|_| anyhow!("cannot read {path}: it is not UTF-8 text"))?;
+    let text = text.map_err(|_| anyhow!("failed to read {path}: invalid UTF-8"))?;
     let file = swarm_compose::env_file::parse(&text, |name| std::env::var(name).ok())
         .with_context(|| path.to_owned())?;
     for warning in file.warnings {
@@ -40,7 +40,7 @@ fn env_name(entry: &str) -> &str {
     entry.split('=').next().unwrap_or(entry)
 }
 
-/// Adds variables; one that exists is replaced where it stands.
+/// Adds variables to `env`. An existing variable is replaced in its current position.
 pub fn add_env(env: &mut Vec<String>, added: Vec<String>) {
     let mut positions: HashMap<String, usize> = HashMap::new();
     for (index, entry) in env.iter().enumerate() {
@@ -62,7 +62,7 @@ pub fn remove_env(env: &mut Vec<String>, removed: &[String]) {
     env.retain(|entry| !removed.iter().any(|name| name == env_name(entry)));
 }
 
-/// Adds values that are not there yet and removes others.
+/// Removes the `removed` items from `list`, then appends any `added` items that are missing.
 pub fn update_list<T: PartialEq + Clone>(list: &mut Vec<T>, added: &[T], removed: &[T]) {
     list.retain(|item| !removed.contains(item));
     for item in added {
@@ -72,7 +72,7 @@ pub fn update_list<T: PartialEq + Clone>(list: &mut Vec<T>, added: &[T], removed
     }
 }
 
-/// Adds `KEY=VALUE`s to a map and removes keys from it.
+/// Removes the `removed` keys from `map`, then inserts the `added` `KEY=VALUE` pairs.
 pub fn update_map(
     map: &mut BTreeMap<String, String>,
     added: &[String],
@@ -83,17 +83,17 @@ pub fn update_map(
     Ok(())
 }
 
-/// `host:ip` as the line `ip host`.
+/// Converts `host:ip` to the `/etc/hosts` entry `ip host`.
 pub fn parse_host(flag: &str) -> Result<String> {
     match flag.split_once(':') {
         Some((host, ip)) if !host.is_empty() && swarm_api::hosts::is_address(ip) => {
             Ok(format!("{ip} {host}"))
         }
-        _ => bail!("invalid host \"{flag}\": use NAME:IP or NAME:host-gateway"),
+        _ => bail!("invalid host \"{flag}\": expected NAME:IP or NAME:host-gateway"),
     }
 }
 
-/// Removes lines of a host (`host`) or of one of its addresses (`host:ip`).
+/// Removes host entries by name (`host`) or by name and address (`host:ip`).
 pub fn remove_hosts(hosts: &mut Vec<String>, removed: &[String]) {
     hosts.retain(|line| {
         let (ip, name) = line.split_once(' ').unwrap_or(("", line));
@@ -104,7 +104,7 @@ pub fn remove_hosts(hosts: &mut Vec<String>, removed: &[String]) {
     });
 }
 
-/// `name=soft[:hard]`
+/// Parses `name=soft[:hard]`.
 pub fn parse_ulimit(flag: &str) -> Result<Ulimit> {
     let parsed = flag.split_once('=').and_then(|(name, limits)| {
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
@@ -116,18 +116,18 @@ pub fn parse_ulimit(flag: &str) -> Result<Ulimit> {
             bail!("ulimit soft limit must be less than or equal to hard limit: {flag}")
         }
         Some(u) if !u.name.is_empty() => Ok(u),
-        _ => bail!("invalid ulimit \"{flag}\": use NAME=SOFT[:HARD]"),
+        _ => bail!("invalid ulimit \"{flag}\": expected NAME=SOFT[:HARD]"),
     }
 }
 
-/// Adds limits; one of the same name is replaced.
+/// Adds and removes ulimits. An existing ulimit with the same name is replaced.
 pub fn update_ulimits(list: &mut Vec<Ulimit>, added: Vec<Ulimit>, removed: &[String]) {
     list.retain(|u| !removed.contains(&u.name) && !added.iter().any(|new| new.name == u.name));
     list.extend(added);
     list.sort_by(|a, b| a.name.cmp(&b.name));
 }
 
-/// `spread=node.labels.X`
+/// Parses `spread=node.labels.KEY`.
 pub fn parse_preference(flag: &str) -> Result<PlacementPreference> {
     match flag.split_once('=') {
         Some(("spread", label)) if constraint::is_spread_descriptor(label) => {
@@ -136,11 +136,11 @@ pub fn parse_preference(flag: &str) -> Result<PlacementPreference> {
         Some((other, _)) if other != "spread" => {
             bail!("unsupported placement preference {other} (only spread is supported)")
         }
-        _ => bail!("invalid placement preference \"{flag}\": use spread=node.labels.KEY"),
+        _ => bail!("invalid placement preference \"{flag}\": expected spread=node.labels.KEY"),
     }
 }
 
-/// All ports of `--publish` flags.
+/// Parses the values of `--publish`.
 pub fn parse_ports(flags: &[String]) -> Result<Vec<PortConfig>> {
     let mut configs = Vec::new();
     for flag in flags {
@@ -149,7 +149,7 @@ pub fn parse_ports(flags: &[String]) -> Result<Vec<PortConfig>> {
     Ok(configs)
 }
 
-/// Removes ports by target port and protocol (`80` or `53/udp`), adds others.
+/// Removes ports by target port and protocol (`80` or `53/udp`), then adds the `added` ports.
 pub fn update_ports(
     list: &mut Vec<PortConfig>,
     added: &[String],
@@ -161,7 +161,7 @@ pub fn update_ports(
     Ok(())
 }
 
-/// Parses `NAME` or `name=…,alias=…`. Options that Docker accepts and ignores are refused.
+/// Parses `NAME` or `name=...,alias=...`. Rejects options that Docker accepts but ignores.
 pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
     let mut network = NetworkAttachmentConfig::default();
     if !flag.contains('=') {
@@ -174,26 +174,26 @@ pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
                 "alias" => network.aliases.push(value.to_owned()),
                 "driver-opt" => bail!("--network driver-opt= is not supported yet"),
                 "ip" | "ip6" | "mac-address" | "link-local-ip" => {
-                    bail!("--network {key}= is not supported: tasks have no fixed addresses")
+                    bail!("--network {key}= is not supported: tasks cannot have static addresses")
                 }
                 _ => bail!("invalid field \"{key}\" in --network {flag}"),
             }
         }
     }
     if network.target.is_empty() {
-        bail!("--network {flag}: the network's name is missing")
+        bail!("--network {flag}: network name is required")
     } else {
         Ok(network)
     }
 }
 
-/// A reference to a secret or config, and the file that it becomes.
+/// A secret or config reference and its target file.
 struct Reference {
     source: String,
     file: FileTarget,
 }
 
-/// `NAME` or `source=,target=,uid=,gid=,mode=`.
+/// Parses `NAME` or `source=,target=,uid=,gid=,mode=`.
 fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
     let mut source = String::new();
     let mut file = FileTarget { mode: defaults::FILE_MODE, ..FileTarget::default() };
@@ -216,7 +216,7 @@ fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
         bail!("--{kind} {flag}: source is required");
     }
     if file.name.is_empty() {
-        // Secrets become files in /run/secrets, configs in the root.
+        // Secrets default to /run/secrets, configs to the root directory.
         file.name = if kind == "config" { format!("/{source}") } else { source.clone() };
     }
     for id in [&mut file.uid, &mut file.gid] {
@@ -227,29 +227,31 @@ fn parse_reference(kind: &str, flag: &str) -> Result<Reference> {
     Ok(Reference { source, file })
 }
 
-/// A file mode: octal with a leading 0, else decimal.
+/// Parses a file mode: octal with a leading `0` or `0o`, otherwise decimal.
 fn parse_mode(text: &str) -> Result<u32> {
     let parsed = match text.strip_prefix("0o").or_else(|| text.strip_prefix('0')) {
         Some("") => Ok(0),
         Some(octal) => u32::from_str_radix(octal, 8),
         None => text.parse(),
     };
-    parsed.ok().with_context(|| format!("invalid mode \"{text}\": use octal, such as 0440"))
+    parsed
+        .ok()
+        .with_context(|| format!("invalid mode \"{text}\": expected an octal number such as 0440"))
 }
 
-/// A value of `--secret`.
+/// Parses a value of `--secret`.
 pub fn parse_secret(flag: &str) -> Result<SecretReference> {
     let Reference { source, file } = parse_reference("secret", flag)?;
     Ok(SecretReference { secret_name: source, file: Some(file), ..SecretReference::default() })
 }
 
-/// A value of `--config`.
+/// Parses a value of `--config`.
 pub fn parse_config(flag: &str) -> Result<ConfigReference> {
     let Reference { source, file } = parse_reference("config", flag)?;
     Ok(ConfigReference { config_name: source, file: Some(file), ..ConfigReference::default() })
 }
 
-/// Refuses two files with the same path.
+/// Fails if two references have the same target path.
 pub fn ensure_unique_targets<'a>(
     kind: &str,
     targets: impl Iterator<Item = (&'a str, Option<&'a FileTarget>)>,
@@ -263,7 +265,7 @@ pub fn ensure_unique_targets<'a>(
     Ok(())
 }
 
-/// Parses each flag with `parse`.
+/// Parses each value with `parse`.
 pub fn parse_all<T>(flags: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
     flags.iter().map(|flag| parse(flag)).collect()
 }

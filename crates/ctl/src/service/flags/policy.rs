@@ -1,4 +1,4 @@
-//! Flags for restarts, updates and rollbacks.
+//! Restart, update and rollback options.
 
 use std::time::Duration;
 
@@ -33,25 +33,25 @@ enum Order {
     StartFirst,
 }
 
-/// Flags of both commands.
+/// Restart options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RestartFlags {
-    /// When an ended task is replaced (any)
+    /// Restart when condition is met (default "any")
     #[arg(long, value_enum, value_name = "CONDITION")]
     restart_condition: Option<Condition>,
-    /// Time before an ended task is replaced (5s)
+    /// Delay between restart attempts (default 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_delay: Option<Duration>,
-    /// Replacements before giving up; 0 is no limit
+    /// Maximum number of restarts before giving up (0 = unlimited)
     #[arg(long, value_name = "N")]
     restart_max_attempts: Option<u64>,
-    /// Time in which replacements count; 0s is all time
+    /// Window used to evaluate the restart policy (0s = unbounded)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_window: Option<Duration>,
 }
 
 impl RestartFlags {
-    /// Writes the given flags into `task`.
+    /// Applies the specified options to `task`.
     pub fn apply(&self, task: &mut TaskSpec) {
         let unset = self.restart_condition.is_none()
             && self.restart_delay.or(self.restart_window).is_none()
@@ -78,31 +78,31 @@ impl RestartFlags {
     }
 }
 
-/// Flags for updates.
+/// Rolling update options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RolloutFlags {
-    /// Tasks updated at once; 0 is all (1)
+    /// Maximum number of tasks updated simultaneously (0 to update all) (default 1)
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
-    /// Time between two tasks (0s)
+    /// Delay between updates (default 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_delay: Option<Duration>,
-    /// How long a task must run to count as good (5s)
+    /// Duration after each task update to monitor for failure (default 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_monitor: Option<Duration>,
-    /// What happens when tasks fail (pause)
+    /// Action on update failure (default "pause")
     #[arg(long, value_enum, value_name = "ACTION")]
     update_failure_action: Option<Action>,
-    /// Part of the tasks that may fail, 0 to 1 (0)
+    /// Failure rate to tolerate during an update, from 0 to 1 (default 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
-    /// Whether the old task stops first or the new one starts first (stop-first)
+    /// Update order (default "stop-first")
     #[arg(long, value_enum, value_name = "ORDER")]
     update_order: Option<Order>,
 }
 
 impl RolloutFlags {
-    /// Writes the given flags into `config`.
+    /// Applies the specified options to `config`.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
         let patch = UpdateConfigPatch {
             parallelism: self.update_parallelism,
@@ -120,31 +120,31 @@ impl RolloutFlags {
     }
 }
 
-/// Flags for rollbacks.
+/// Rollback options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RollbackPolicyFlags {
-    /// Tasks rolled back at once; 0 is all (1)
+    /// Maximum number of tasks rolled back simultaneously (0 to roll back all) (default 1)
     #[arg(long, value_name = "N")]
     rollback_parallelism: Option<u64>,
-    /// Time between two tasks (0s)
+    /// Delay between task rollbacks (default 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_delay: Option<Duration>,
-    /// How long a task must run to count as good (5s)
+    /// Duration after each task rollback to monitor for failure (default 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_monitor: Option<Duration>,
-    /// What happens when tasks fail (pause)
+    /// Action on rollback failure (default "pause")
     #[arg(long, value_enum, value_name = "ACTION")]
     rollback_failure_action: Option<RollbackAction>,
-    /// Part of the tasks that may fail, 0 to 1 (0)
+    /// Failure rate to tolerate during a rollback, from 0 to 1 (default 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     rollback_max_failure_ratio: Option<f32>,
-    /// Whether the old task stops first or the new one starts first (stop-first)
+    /// Rollback order (default "stop-first")
     #[arg(long, value_enum, value_name = "ORDER")]
     rollback_order: Option<Order>,
 }
 
 impl RollbackPolicyFlags {
-    /// Writes the given flags into `config`.
+    /// Applies the specified options to `config`.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
         let patch = UpdateConfigPatch {
             parallelism: self.rollback_parallelism,
@@ -180,7 +180,7 @@ impl UpdateConfigPatch {
         if unset {
             return;
         }
-        // The default is one at a time; zero would mean all at once.
+        // Default to one task at a time; zero would update all tasks simultaneously.
         let config = config
             .get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
         config.parallelism = self.parallelism.unwrap_or(config.parallelism);
@@ -207,6 +207,6 @@ impl UpdateConfigPatch {
 fn parse_ratio(text: &str) -> std::result::Result<f32, String> {
     match text.parse() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
-        _ => Err("want a number from 0 to 1".into()),
+        _ => Err("expected a number from 0 to 1".into()),
     }
 }

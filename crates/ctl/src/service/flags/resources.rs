@@ -1,32 +1,32 @@
-//! Flags for limits and reservations of resources.
+//! Resource limit and reservation options.
 
 use clap::Args;
 use swarm_api::TaskSpec;
 use swarm_api::resource::parse_cpus;
 use swarm_api::size::parse_ram;
 
-/// Flags of both commands. CPUs are in billionths, memory in bytes.
+/// Resource options for `service create` and `service update`. CPU values are in nano-CPUs and memory values in bytes.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ResourceFlags {
-    /// CPUs that a task may use
+    /// Limit CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse_cpus)]
     limit_cpu: Option<i64>,
-    /// Memory that a task may use
+    /// Limit memory
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     limit_memory: Option<i64>,
-    /// Processes that a task may have; 0 is no limit
+    /// Limit maximum number of processes (0 = unlimited)
     #[arg(long, value_name = "N")]
     limit_pids: Option<i64>,
-    /// CPUs that a node must have left
+    /// Reserve CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse_cpus)]
     reserve_cpu: Option<i64>,
-    /// Memory that a node must have left
+    /// Reserve memory
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     reserve_memory: Option<i64>,
 }
 
 impl ResourceFlags {
-    /// Writes the given flags into `task`.
+    /// Applies the specified options to `task`.
     pub fn apply(&self, task: &mut TaskSpec) {
         if self.limit_cpu.or(self.limit_memory).or(self.limit_pids).is_some() {
             let limits = task.resources.get_or_insert_default().limits.get_or_insert_default();

@@ -1,4 +1,4 @@
-//! Command lines and the specs that they become.
+//! Tests for converting command lines to service specs.
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -25,12 +25,12 @@ fn parse(line: &str) -> Result<ServiceSpec, String> {
     parsed.flags.spec().map_err(|e| format!("{e:#}"))
 }
 
-/// The spec of a command line, as JSON.
+/// Returns the spec for a `service create` command line as JSON.
 fn create(line: &str) -> Value {
     swarm_docker_types::spec::service(&parse(line).unwrap())
 }
 
-/// The spec of `first` after an update with `line`.
+/// Returns the spec for `create_args` as JSON, after applying the update in `line`.
 fn update(create_args: &str, line: &str) -> Value {
     swarm_docker_types::spec::service(&try_update(create_args, line).unwrap())
 }
@@ -43,7 +43,7 @@ fn try_update(create_args: &str, line: &str) -> Result<ServiceSpec, String> {
     Ok(spec)
 }
 
-/// Every given pointer has the expected value.
+/// Asserts that each JSON pointer has the expected value.
 fn assert_fields(spec: &Value, expected: &[(&str, Value)]) {
     for (pointer, value) in expected {
         let expanded =
@@ -163,7 +163,7 @@ fn task_and_service_flags_set_spec() {
             ("/UpdateConfig/FailureAction", json!("rollback")),
             ("/UpdateConfig/MaxFailureRatio", json!(0.5)),
             ("/UpdateConfig/Monitor", json!(9 * second)),
-            // Given no parallelism, a rollback goes one by one, not all at once.
+            // Rollback parallelism defaults to 1, not to unlimited.
             ("/RollbackConfig/Parallelism", json!(1)),
             ("/EndpointSpec/Ports/0/PublishedPort", json!(8080)),
             ("/EndpointSpec/Ports/1/PublishMode", json!("host")),
@@ -191,26 +191,29 @@ fn rejects_invalid_values() {
             "--mode global --replicas 2 nginx",
             "replicas can only be used with replicated or replicated-job mode",
         ),
-        ("--mode global-job --timezone UTC nginx", "--timezone, --concurrency and --history need"),
+        (
+            "--mode global-job --timezone UTC nginx",
+            "--timezone, --concurrency and --history require",
+        ),
         ("--name a.b nginx", "valid as a DNS name component"),
         ("Nginx", "must be lowercase"),
         ("--frob nginx", "unknown flag: --frob"),
         ("--constraint a=b nginx", "expected one operator from ==, !="),
         ("--placement-pref pack=a nginx", "only spread is supported"),
         ("-p here:80:80 nginx", "invalid host address \"here\""),
-        ("--lb-policy least-conn nginx", "does not count them by backend"),
+        ("--lb-policy least-conn nginx", "does not track connection counts per backend"),
         ("--network ip=1.2.3.4,name=x nginx", "--network ip= is not supported"),
         ("--secret source=s,target=x --secret source=t,target=x nginx", "duplicate secret target"),
         ("--mount target=/a,source=x --mount target=/a,source=y nginx", "duplicate mount target"),
         ("--no-healthcheck --health-cmd x nginx", "--no-healthcheck conflicts"),
         ("--health-interval 1us nginx", "--health-interval cannot be less than 1ms"),
         ("--ulimit nofile=20:10 nginx", "soft limit must be less"),
-        ("--host nohost nginx", "use NAME:IP"),
+        ("--host nohost nginx", "expected NAME:IP"),
         ("--env =x nginx", "invalid environment variable"),
-        ("--log-opt a=b nginx", "--log-opt needs --log-driver"),
+        ("--log-opt a=b nginx", "--log-opt requires --log-driver"),
         ("--entrypoint \"it's\" nginx", "unbalanced quotes"),
         ("--limit-memory lots nginx", "invalid size"),
-        ("--update-max-failure-ratio 2 nginx", "want a number from 0 to 1"),
+        ("--update-max-failure-ratio 2 nginx", "expected a number from 0 to 1"),
         ("--stop-grace-period 5 nginx", "invalid duration"),
         ("", "required"),
     ];
@@ -222,7 +225,8 @@ fn rejects_invalid_values() {
 
 #[test]
 fn update_adds_and_removes_list_entries() {
-    let create_args = "--name web -e A=1 -e B=2 -l x=1 --mount source=a,target=/a --secret pw -p 80:80 \
+    let create_args = "--name web -e A=1 -e B=2 -l x=1 --mount source=a,target=/a --secret pw \
+     -p 80:80 \
                  --constraint node.role==worker --host db:1.1.1.1 --dns 1.1.1.1 --ulimit nofile=1 \
                  --sysctl a=1 --group g nginx";
     let spec = update(

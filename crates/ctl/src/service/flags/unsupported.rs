@@ -1,11 +1,11 @@
-//! Docker's flags that are not built here. The parser accepts them, so that the error can name them.
+//! Docker options that are not supported. They are parsed so that the error can name them.
 
 use anyhow::Result;
 use clap::Args;
 
 use crate::error::reject_unsupported;
 
-/// Flags of both commands.
+/// Unsupported options of `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct UnsupportedFlags {
     #[arg(long, hide = true)]
@@ -19,7 +19,7 @@ pub struct UnsupportedFlags {
 }
 
 impl UnsupportedFlags {
-    /// Fails with the first one that is given.
+    /// Fails if any unsupported option is specified.
     pub fn check(&self) -> Result<()> {
         reject_unsupported("--isolation", self.isolation.is_some())?;
         reject_unsupported("--credential-spec", self.credential_spec.is_some())?;

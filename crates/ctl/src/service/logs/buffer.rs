@@ -1,5 +1,5 @@
-//! Puts lines from several tasks and nodes into the order in which they were written, and joins their parts. Pure: the time
-//! is passed in.
+//! Reassembles partial log lines and sorts lines from multiple tasks by timestamp. Performs no I/O; the caller provides
+//! the current time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -7,37 +7,38 @@ use std::time::{Duration, Instant};
 use swarm_api::LogMessage;
 use swarm_api::time::to_nanos;
 
-/// How long a line waits for older ones of other tasks while logs are followed.
+/// Time for which a line is buffered in follow mode, so that older lines from other tasks can arrive.
 const REORDER_DELAY: Duration = Duration::from_millis(250);
-/// Lines of different tasks come at most so long after each other that were written at once.
+/// Maximum expected arrival skew between lines that different tasks wrote at the same time.
 const MAX_ARRIVAL_SKEW: Duration = Duration::from_secs(10);
-/// Memory for lines that wait for older ones. Larger logs are only in order within it.
+/// Memory limit of the reorder buffer. Larger logs are sorted only within this window.
 const MAX_BUFFER_BYTES: usize = 64 << 20;
-/// Longest line. Longer ones are shown in several parts.
+/// Maximum line length. Longer lines are split.
 const MAX_LINE_BYTES: usize = 16 << 20;
-/// Memory of a line besides its text.
+/// Estimated memory overhead per line, in bytes.
 const LINE_OVERHEAD: usize = 256;
 
-/// A task and one of its output streams.
+/// Task ID and output stream.
 type StreamKey = (String, i32);
 
-/// Lines that were received and not yet shown.
+/// Reorder buffer for log lines that have not been printed yet.
 #[derive(Default)]
 pub struct LineBuffer {
-    /// Lines whose end has not come yet.
+    /// Incomplete lines.
     incomplete: HashMap<StreamKey, LogMessage>,
-    /// Complete lines by time and order of arrival, with the time of arrival.
+    /// Complete lines with their arrival time, keyed by timestamp and arrival order.
     pending: BTreeMap<(i64, u64), (LogMessage, Instant)>,
-    /// Time of each task's last line, which keeps its lines in order when its clock is set back.
+    /// Latest timestamp of each task, which preserves its line order if its clock moves backward.
     latest: HashMap<String, i64>,
-    /// The same when the input was interrupted, for tasks of which nothing newer has come since.
+    /// Snapshot of `latest` at the last interruption, used to drop duplicates. An entry is removed when its task
+    /// produces a newer line.
     resume_after: HashMap<String, i64>,
     bytes: usize,
     count: u64,
 }
 
 impl LineBuffer {
-    /// Adds a line or a part of one.
+    /// Adds a complete or partial line.
     pub fn push(&mut self, part: LogMessage, now: Instant) {
         let key = (part.context.clone().unwrap_or_default().task_id, part.stream);
         let is_partial = part.partial;
@@ -55,8 +56,8 @@ impl LineBuffer {
         }
     }
 
-    /// The input broke off and is to begin anew. Returns from which time on, in nanoseconds: older lines have come from every
-    /// task. What comes again is left out.
+    /// Prepares for resubscribing after an interruption. Returns the timestamp to resume from, in nanoseconds; all older
+    /// lines have been received. Duplicate lines are dropped.
     pub fn interrupt(&mut self) -> Option<i64> {
         self.incomplete.clear();
         self.resume_after = self.latest.clone();
@@ -77,30 +78,30 @@ impl LineBuffer {
         self.pending.insert((*latest, self.count), (line, now));
     }
 
-    /// The next line that does not have to wait any longer.
+    /// Returns the oldest line if its reorder delay has elapsed or the buffer is full.
     pub fn pop_ready(&mut self, now: Instant) -> Option<LogMessage> {
         let is_due = self.next_deadline().is_some_and(|due| due <= now);
         if is_due { self.pop() } else { self.pop_overflow() }
     }
 
-    /// The next line, if the waiting ones need too much memory.
+    /// Returns the oldest line if the buffer exceeds its memory limit.
     pub fn pop_overflow(&mut self) -> Option<LogMessage> {
         if self.bytes > MAX_BUFFER_BYTES { self.pop() } else { None }
     }
 
-    /// Time at which the next line can be shown.
+    /// Returns the time at which the oldest line becomes ready.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.pending.first_key_value().map(|(_, (_, arrived))| *arrived + REORDER_DELAY)
     }
 
-    /// Ends the input, so that incomplete lines count as complete.
+    /// Marks the end of the input, treating incomplete lines as complete.
     pub fn flush(&mut self, now: Instant) {
         for ((task, _), line) in std::mem::take(&mut self.incomplete) {
             self.add(task, line, now);
         }
     }
 
-    /// The oldest line.
+    /// Removes and returns the oldest line.
     pub fn pop(&mut self) -> Option<LogMessage> {
         let (_, (line, _)) = self.pending.pop_first()?;
         self.bytes -= line.data.len() + LINE_OVERHEAD;
@@ -152,7 +153,7 @@ mod tests {
     #[test]
     fn resumes_without_gaps_or_duplicates() {
         let (mut lines, now) = (LineBuffer::default(), Instant::now());
-        assert_eq!(lines.interrupt(), None, "nothing has come yet");
+        assert_eq!(lines.interrupt(), None, "no lines have been received yet");
         let second = 1_000_000_000;
         lines.push(part("a", 20 * second, "one", false), now);
         lines.push(part("b", 19 * second, "two", false), now);

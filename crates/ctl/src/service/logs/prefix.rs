@@ -1,4 +1,4 @@
-//! Says whose a line of a log is: the prefix with the names of its task and node.
+//! Formats the task and node prefix of a log line.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use crate::client::{Client, call};
 use crate::error::is_not_found;
 use crate::tasks::hostnames;
 
-/// Names of the tasks and nodes that lines come from.
+/// Cache of task and node names for log prefixes.
 #[derive(Default)]
 pub struct NameCache {
     tasks: BTreeMap<String, Task>,
     nodes: BTreeMap<String, String>,
-    /// Characters of the longest name and slot, to align prefixes.
+    /// Width of the longest service name and slot, used to align prefixes.
     width: usize,
 }
 
@@ -43,7 +43,7 @@ impl NameCache {
         self.tasks.insert(task.id.clone(), task);
     }
 
-    /// Looks up names for a line, which may come from a new task.
+    /// Fetches the task of a log line unless it is already cached.
     pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
         let task = context.task_id.clone();
         if self.tasks.contains_key(&task) {
@@ -51,7 +51,7 @@ impl NameCache {
         }
         match call!(client, get_task, GetTaskRequest { task: task.clone() }) {
             Ok(response) => self.insert(response.task.unwrap_or_default()),
-            // The task was removed, so its id is shown.
+            // The task was removed; fall back to its ID.
             Err(error) if is_not_found(&error) => {
                 self.insert(Task { id: task, ..Task::default() });
             }
@@ -60,7 +60,7 @@ impl NameCache {
         Ok(())
     }
 
-    /// `web.1.<id>@node    | `
+    /// Returns the prefix for `message`, e.g. `web.1.<id>@node    | `.
     pub fn prefix(&self, message: &LogMessage, flags: &ReadFlags) -> String {
         let context = message.context.clone().unwrap_or_default();
         let task = self.tasks.get(&context.task_id);

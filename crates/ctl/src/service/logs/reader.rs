@@ -1,4 +1,4 @@
-//! Reads the logs of tasks from the managers, and shows them line by line. What is followed goes on over a change of leader.
+//! Streams task logs from the managers and prints them line by line. Follow mode resumes after a leader change.
 
 use std::future::pending;
 use std::io::{Write, stderr, stdout};
@@ -22,32 +22,33 @@ use crate::client::Client;
 use crate::output;
 use swarm_docker_types::time::rfc3339;
 
-/// How often logs that are followed go on after the leader has changed or the daemon was restarted, and the pause before.
+/// Maximum number of reconnects in follow mode, e.g. after a leader change or daemon restart.
 const MAX_RECONNECTS: u32 = 1000;
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// Colours of prefixes, as SGR codes: the six plain ones that can be read on black and white, then their bright ones.
+/// SGR color codes for prefixes: the standard colors that are legible on both dark and light backgrounds, followed by
+/// their bright variants.
 const COLORS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
-/// Whose logs are read.
+/// Selects the logs to read.
 #[derive(Default)]
 pub struct LogSource {
     pub selector: LogSelector,
-    /// Ids of services that are to be read too from the moment when they come.
+    /// IDs of services to add to the selection while following.
     pub new_services: Option<mpsc::Receiver<String>>,
-    /// Whether each service has a colour, where that can be seen.
+    /// Whether to color prefixes by service if the output supports it.
     pub colorize: bool,
 }
 
-/// Why a stream of lines is over.
+/// Reason why a log stream stopped.
 enum StreamEnd {
-    /// There are no more.
+    /// All logs were read.
     Complete,
     Failed(Status),
-    /// One more service is to be read.
+    /// A service must be added to the selection.
     ServiceAdded(String),
 }
 
-/// Shows the logs, and reports on stderr which could not be read.
+/// Prints the logs. Read errors are reported on stderr.
 pub async fn read(
     client: &Client,
     flags: &ReadFlags,
@@ -81,7 +82,7 @@ struct LogReader<'a> {
     new_services: Option<mpsc::Receiver<String>>,
     lines: LineBuffer,
     names: NameCache,
-    /// Whether prefixes are coloured, on standard output and on standard error.
+    /// Whether to color prefixes on stdout and on stderr.
     use_color: [bool; 2],
 }
 
@@ -103,7 +104,7 @@ impl LogReader<'_> {
                     sleep(RECONNECT_DELAY).await;
                 }
             }
-            // This waits until there is a leader.
+            // This blocks until a leader is available.
             let selector = self.request.selector.get_or_insert_default();
             self.names = NameCache::load(&self.client, selector).await?;
             if let (Some(since), Some(options)) =
@@ -120,7 +121,7 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    /// Shows what comes until the stream ends; how it ended.
+    /// Subscribes and prints lines until the stream stops.
     async fn read(&mut self) -> Result<StreamEnd> {
         let mut stream = match self.client.logs().subscribe_logs(self.request.clone()).await {
             Ok(stream) => stream.into_inner(),
@@ -160,7 +161,7 @@ impl LogReader<'_> {
             line.extend(format!("{} ", rfc3339(message.timestamp.as_ref())).bytes());
         }
         if !self.flags.raw {
-            // The task's own text stays exact; the prefix is escaped.
+            // Only the prefix is escaped; task output is written verbatim.
             let prefix = self.names.prefix(message, self.flags);
             let prefix = escape_single_line(&prefix);
             if self.use_color[usize::from(is_stderr)] {
@@ -180,7 +181,7 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    /// That of a service, by its place among all.
+    /// Returns the color for a service, based on its position in the selector.
     fn color(&self, service: &str) -> u8 {
         let services = self.request.selector.as_ref().map_or(&[][..], |all| &all.service_ids);
         let index = services.iter().position(|id| id == service).unwrap_or_default();
@@ -188,7 +189,7 @@ impl LogReader<'_> {
     }
 }
 
-/// The next message. An empty one if lines that wait are `due` before it comes.
+/// Returns the next message, or an empty message if `due` expires first.
 async fn next_message(
     stream: &mut Streaming<SubscribeLogsMessage>,
     due: Option<Instant>,
@@ -202,7 +203,7 @@ async fn next_message(
     }
 }
 
-/// The next service that is to be read too. `None` when there will be no more.
+/// Returns the next service to add, or `None` if the channel is closed.
 async fn next_service(new_services: &mut Option<mpsc::Receiver<String>>) -> Option<String> {
     match new_services {
         Some(new_services) => new_services.recv().await,

@@ -1,4 +1,4 @@
-//! What a deploy decides, on made-up clusters.
+//! Deployment planning tests with simulated cluster state.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ fn reports_all_conflicts_together() {
         ..ExistingObjects::default()
     };
     let errors = build(&stack, &existing, false).unwrap_err().to_string();
-    let external = "is declared as external, but could not be found: make it with";
+    let external = "is declared as external, but could not be found: create it with";
     let end = "before the stack is deployed";
     let expected = [
         format!(
@@ -134,8 +134,8 @@ fn reports_all_conflicts_together() {
             "c.yaml:3:3: configs.conf: config \"shop_conf\" {external} 'swarmctl config create \
              shop_conf FILE' {end}"
         ),
-        "c.yaml:4:3: services.web: service shop_web exists and does not belong to stack shop: \
-         remove it, or choose another stack name"
+        "c.yaml:4:3: services.web: service shop_web already exists and does not belong to stack \
+         shop: remove it or use a different stack name"
             .to_owned(),
     ];
     assert_eq!(errors.lines().collect::<Vec<_>>(), expected);

@@ -1,4 +1,4 @@
-//! `swarmctl system df --verbose`: what each object takes.
+//! `swarmctl system df --verbose`: disk usage of each object.
 
 use std::time::SystemTime;
 
@@ -45,7 +45,7 @@ const BUILD_CACHE_COLUMNS: &[Column] = &[
     ("SHARED", "Shared"),
 ];
 
-/// Shows a table for each kind of object, or all in one document.
+/// Prints a table for each object type, or a single document if a format is requested.
 pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
     let sections = sections(usage, SystemTime::now());
     if flags.is_plain() {
@@ -68,7 +68,7 @@ pub fn print(usage: &Value, flags: &TableFlags) -> Result<()> {
     }
 }
 
-/// The name of each kind, what stands above its table, and its objects.
+/// Returns the key, heading and listing of each object type.
 fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing); 4] {
     let rows = |kind: &str, row: &dyn Fn(&Value) -> Value| -> Vec<Value> {
         usage[kind].as_array().into_iter().flatten().map(row).collect()
@@ -98,12 +98,12 @@ fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing);
     ]
 }
 
-/// A size or a count. One that is not known is negative.
+/// Returns a size or count, or 0 if it is unknown (negative).
 fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
 
-/// An image by its first name.
+/// Returns the row for the first tag of an image.
 fn image(image: &Value, now: SystemTime) -> Value {
     let mut row = image_rows(image, "", now, false).into_iter().next().unwrap_or_default();
     let shared = number(&image["SharedSize"]);

@@ -1,4 +1,4 @@
-//! Events: what has happened since the screen was opened.
+//! Events pane: changes since the dashboard was started.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use crate::top::event::Event;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Row, Tone};
 
-pub const COLUMNS: &[Column] = &[Column::new("WHEN", 26), Column::new("WHAT", 40).growing()];
+pub const COLUMNS: &[Column] = &[Column::new("TIME", 26), Column::new("EVENT", 40).growing()];
 
 pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
     let row = |(index, event): (u64, &Event)| {

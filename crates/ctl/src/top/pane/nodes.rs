@@ -1,4 +1,4 @@
-//! Nodes: whether they are there, and what of them is used.
+//! Nodes pane: status and resource usage.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
     Row { id: node.id.clone(), cells }
 }
 
-/// Of its CPUs, its memory and the disk that has its containers.
+/// Returns the CPU, memory and container disk usage cells.
 fn usage_cells(node: &Node, sample: Option<&UsageSample>) -> [Cell; 3] {
     let Some(sample) = sample else { return [(); 3].map(|()| Cell::unknown()) };
     let resources =

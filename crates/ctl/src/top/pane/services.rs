@@ -1,4 +1,4 @@
-//! Services: how many of their tasks run, how their updates go, and what keeps tasks from running.
+//! Services pane: replica counts, update status and task errors.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -26,12 +26,12 @@ pub const COLUMNS: &[Column] = &[
     Column::new("PORTS", 16).growing().min_pane_width(120),
 ];
 
-/// The tasks of a service.
+/// Aggregated task status of a service.
 #[derive(Default)]
 struct TaskSummary {
     running: u64,
     desired: u64,
-    /// Why one does not run, or why one before it has failed; with what makes one reason come before others.
+    /// Most relevant waiting reason or task failure, with its rank.
     error: Option<((bool, u64), String)>,
 }
 

@@ -1,4 +1,4 @@
-//! Tasks: where they are, what they do, and why not more.
+//! Tasks pane: placement, state and errors.
 
 use std::time::SystemTime;
 
@@ -23,7 +23,7 @@ pub const COLUMNS: &[Column] = &[
     Column::new("ERROR", 20).growing(),
 ];
 
-/// Whose tasks are shown, by id.
+/// Restricts the task list to a service or node ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
     #[default]
@@ -32,11 +32,11 @@ pub enum Scope {
     Node(String),
 }
 
-/// Which tasks are shown.
+/// Filter for the Tasks pane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     pub scope: Scope,
-    /// Also those in whose place others are by now.
+    /// Whether to include tasks that have been replaced.
     pub include_terminated: bool,
 }
 
@@ -51,7 +51,7 @@ impl Selection {
     }
 }
 
-/// The newest first, so that it comes before others of its name.
+/// Returns the rows newest first, so that the current task precedes older tasks with the same name.
 pub fn rows(state: &State, selection: &Selection, now: SystemTime) -> Vec<Row> {
     let mut tasks: Vec<&Task> =
         state.tasks.values().filter(|task| selection.matches(task)).collect();

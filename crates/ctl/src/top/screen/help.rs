@@ -1,30 +1,30 @@
-//! What keys do, in words.
+//! Key binding help.
 
 use crate::top::pane::Pane;
 
-/// All keys. It fits into the narrowest screen.
+/// Full help text. Must fit the minimum terminal width.
 pub const TEXT: &str = "
- Tab 1-4    another pane
- Enter      the tasks of a service or node, the logs of a task
+ Tab 1-4    switch pane
+ Enter      show tasks (service, node) or logs (task)
  Esc        back
- /          only rows with a text
- < > i      order by another column, the other way round
- e          ended tasks too
+ /          filter rows
+ < > i      change sort column, reverse sort order
+ e          show or hide terminated tasks
 
- Services   s scale   r replace all tasks   b roll back   l logs
- Nodes      d drain   a take tasks again
- Tasks      l logs    x shell in the container
+ Services   s scale   r restart   b roll back   l logs
+ Nodes      d drain   a activate
+ Tasks      l logs    x open a shell
 
- You are asked before anything changes. Ctrl-C leaves logs.";
+ Changes require confirmation. Press Ctrl-C to exit logs.";
 
-/// Those that matter in a pane.
+/// Returns the key hints for `pane`.
 pub fn keys(pane: Pane) -> &'static str {
     match pane {
-        Pane::Nodes => "Enter tasks  d drain  a activate  / filter  < > order  ? help  q quit",
+        Pane::Nodes => "Enter tasks  d drain  a activate  / filter  < > sort  ? help  q quit",
         Pane::Services => {
             "Enter tasks  l logs  s scale  r restart  b roll back  / filter  ? help  q quit"
         }
-        Pane::Tasks => "l logs  x shell  e ended ones  Esc back  / filter  ? help  q quit",
-        Pane::Events => "Tab other pane  / filter  ? help  q quit",
+        Pane::Tasks => "l logs  x shell  e terminated  Esc back  / filter  ? help  q quit",
+        Pane::Events => "Tab next pane  / filter  ? help  q quit",
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::top::fixture::{at, state};
 use crate::top::state::{State, Update};
 
-/// What is on a terminal of this size, without spaces at the ends of lines.
+/// Renders to a terminal of the specified size and returns its content without trailing spaces.
 fn render(state: &State, view: &View, seconds: u64, (width, height): (u16, u16)) -> String {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     let ctx = ViewContext { state, now: at(seconds), width };
@@ -16,7 +16,7 @@ fn render(state: &State, view: &View, seconds: u64, (width, height): (u16, u16))
     lines.map(|line| line.trim_end().to_owned() + "\n").collect()
 }
 
-/// `UPDATE_EXPECT=1` writes the files anew: look at them then.
+/// Run with `UPDATE_EXPECT=1` to regenerate the snapshots, then review the diff.
 #[test]
 fn renders_small_and_large_terminals() {
     let (state, mut view) = (state(), View::default());
@@ -31,13 +31,13 @@ fn renders_small_and_large_terminals() {
 #[test]
 fn reports_stale_state_and_small_terminal() {
     let (mut state, view) = (state(), View::default());
-    state.apply(Update::Unreachable("no manager answers".into()), at(1000));
+    state.apply(Update::Unreachable("no manager is responding".into()), at(1000));
     let stale = render(&state, &view, 1003, (80, 24));
-    assert!(stale.starts_with("this was so 4 seconds ago: no manager answers\n"), "{stale}");
+    assert!(stale.starts_with("last updated 4 seconds ago: no manager is responding\n"), "{stale}");
     let narrow = render(&state, &view, 1000, (20, 24));
-    assert!(narrow.starts_with("this terminal is too\nsmall: 60 columns"), "{narrow}");
+    assert!(narrow.starts_with("terminal too small:\nat least 60 columns"), "{narrow}");
     let short = render(&state, &view, 1000, (80, 2));
-    assert!(short.starts_with("this terminal is too small"), "{short}");
+    assert!(short.starts_with("terminal too small"), "{short}");
 }
 
 #[test]

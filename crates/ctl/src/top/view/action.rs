@@ -1,4 +1,4 @@
-//! What can be done with the object that is chosen.
+//! Actions on the selected object.
 
 use crossterm::event::KeyCode;
 use swarm_api::{Service, Task, TaskState};
@@ -9,20 +9,20 @@ use crate::top::operation::{Operation, OperationKind};
 use crate::top::pane::{Pane, Scope};
 use crate::top::state::State;
 
-/// Lines of each task that logs begin with.
+/// Number of log lines to show per task initially.
 const LOG_TAIL: &str = "100";
 
-/// What keys ask for outside of the view.
+/// A side effect requested by a key press.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     Quit,
-    /// Give the terminal to `swarmctl` with these words, until it ends.
+    /// Runs `swarmctl` with these arguments on the terminal until it exits.
     Run(Vec<String>),
     Execute(Operation),
 }
 
 impl View {
-    /// Does what a key is for with the object of this id in the present pane.
+    /// Handles a key press for the object `id` in the focused pane.
     pub(super) fn handle_row_key(
         &mut self,
         key: KeyCode,
@@ -62,7 +62,7 @@ impl View {
             KeyCode::Enter => self.show_tasks(Scope::Service(id.to_owned())),
             KeyCode::Char('l') => return Some(logs(id, has_tty(service))),
             KeyCode::Char('s') if service.is_global() => {
-                self.set_status(Err(anyhow::anyhow!("{name} has one task on each node")));
+                self.set_status(Err(anyhow::anyhow!("cannot scale global service {name}")));
             }
             KeyCode::Char('s') => {
                 let (id, name) = (id.to_owned(), name.to_owned());
@@ -79,7 +79,7 @@ impl View {
         if task.state() == TaskState::Running {
             return Some(Action::Run(["exec", "-it", &task.id, "sh"].map(str::to_owned).to_vec()));
         }
-        self.set_status(Err(anyhow::anyhow!("{} does not run", task.slot_name())));
+        self.set_status(Err(anyhow::anyhow!("{} is not running", task.slot_name())));
         None
     }
 
@@ -94,7 +94,7 @@ impl View {
     }
 }
 
-/// Follows the logs of a service or task.
+/// Returns the action that follows the logs of a service or task.
 fn logs(id: &str, has_tty: bool) -> Action {
     let raw = has_tty.then_some("--raw");
     let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);

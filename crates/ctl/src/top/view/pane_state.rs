@@ -1,21 +1,21 @@
-//! One pane as the user has arranged it: the order of its rows, which of them are shown, and which one is chosen.
+//! Per-pane UI state: sort order, filter and selected row.
 
 use crossterm::event::KeyCode;
 
 use crate::top::table::{Column, Row};
 
-/// Rows that a key for pages passes over: about half a small terminal.
+/// Rows moved by Page Up and Page Down, about half of a small terminal.
 const PAGE_ROWS: usize = 10;
 
 #[derive(Debug, Default)]
 pub struct PaneState {
-    /// Rows are shown that have this text in a cell, in whatever case.
+    /// Case-insensitive substring that a row must contain in some cell.
     pub filter: String,
-    /// Place of the column by which they are ordered.
+    /// Index of the sort column.
     pub column: usize,
-    /// Whether they are in the other order than the column's usual one.
+    /// Whether the default sort order of the column is reversed.
     pub is_reversed: bool,
-    /// Id of the chosen row, and where it was.
+    /// ID of the selected row. `last_index` is its last position.
     selected_id: String,
     last_index: usize,
 }
@@ -34,13 +34,13 @@ impl PaneState {
         rows
     }
 
-    /// Place of the chosen row: where it is now, or where it was.
+    /// Returns the index of the selected row, or its last position if the row no longer exists.
     pub fn selected_index(&self, rows: &[Row]) -> usize {
         let position = rows.iter().position(|row| row.id == self.selected_id);
         position.unwrap_or(self.last_index).min(rows.len().saturating_sub(1))
     }
 
-    /// Chooses another row, if the key is for that.
+    /// Moves the selection. Returns whether `key` is a navigation key.
     pub fn move_selection(&mut self, key: KeyCode, rows: &[Row]) -> bool {
         let (current, last) = (self.selected_index(rows), rows.len().saturating_sub(1));
         let next = match key {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::top::fixture::{at, state};
 
-/// Presses keys one after the other. Returns what the last one asks for.
+/// Sends each key in order and returns the action of the last one.
 fn press(view: &mut View, state: &State, keys: &str) -> Option<Action> {
     let ctx = ViewContext { state, now: at(1000), width: 80 };
     let key = |ch| match ch {
@@ -24,7 +24,7 @@ fn first_row(view: &View, state: &State) -> String {
 #[test]
 fn scale_prompts_for_replica_count() {
     let (state, mut view) = (state(), View::default());
-    // They are db, web and one with a strange name.
+    // The services are db, web and one with control characters in its name.
     assert_eq!(press(&mut view, &state, "js1"), None);
     let name = "web".to_owned();
     let expected = Prompt::Replicas { id: "web-id".into(), name: name.clone(), input: "1".into() };
@@ -54,7 +54,7 @@ fn navigates_from_service_to_logs_and_shell() {
     let logs = open("service logs --follow --tail 100 web-1-task-id");
     assert_eq!(press(&mut view, &state, "\n"), logs);
     assert_eq!(press(&mut view, &state, "x"), open("exec -it web-1-task-id sh"));
-    // The third task waits for a node.
+    // The third task is pending.
     assert_eq!(press(&mut view, &state, "Gx"), None);
     assert!(view.status.as_ref().is_some_and(|status| status.is_error), "{view:?}");
     press(&mut view, &state, "\x1b");
@@ -65,15 +65,19 @@ fn navigates_from_service_to_logs_and_shell() {
 fn filters_and_sorts_rows() {
     let (state, mut view) = (state(), View::default());
     press(&mut view, &state, "/NoDe");
-    assert_eq!(first_row(&view, &state), "web", "its error has the word");
-    // These are no commands now.
+    assert_eq!(first_row(&view, &state), "web", "error column should match the filter");
+    // Keys are filter input here, not commands.
     press(&mut view, &state, "q\x1b");
     assert_eq!(first_row(&view, &state), "db");
-    // Name, replicas, update, processors: the busiest first.
+    // Move from NAME past REPLICAS and UPDATE to CPU, which sorts descending.
     press(&mut view, &state, ">>>");
     assert_eq!(first_row(&view, &state), "web");
     press(&mut view, &state, "i");
-    assert_eq!(first_row(&view, &state), "x\\u{1b}[2J", "nothing was measured of it");
+    assert_eq!(
+        first_row(&view, &state),
+        "x\\u{1b}[2J",
+        "service without usage data should sort first"
+    );
     press(&mut view, &state, "<<<");
     assert_eq!(first_row(&view, &state), "db");
 }

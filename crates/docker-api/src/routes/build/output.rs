@@ -1,25 +1,25 @@
-//! What commands write, as texts.
+//! Formats build events as text.
 
 use swarm_builder::EventKind;
 use swarm_engine::LogStream;
 
-/// Errors are shown in red. Clients know them by these marks.
+/// Stderr output is colored red. Clients identify stderr by these escape sequences.
 const RED: &str = "\x1b[91m";
 const RESET: &str = "\x1b[0m";
-/// Most bytes of a letter.
+/// Maximum length of a UTF-8 character in bytes.
 const MAX_UTF8_LEN: usize = 4;
-/// Letters of an id that people are shown.
+/// Length of a truncated ID.
 const SHORT_ID_LEN: usize = 12;
 
-/// Makes texts of events. A letter may come in two of them.
+/// Build event formatter. Handles UTF-8 characters that are split across two events.
 #[derive(Debug, Default)]
 pub struct OutputFormatter {
-    /// The beginning of a letter, of each stream.
+    /// Incomplete trailing UTF-8 sequence of each stream.
     partial: [Vec<u8>; 2],
 }
 
 impl OutputFormatter {
-    /// The text of what happens, in the words of Docker's classic builder. It may be empty.
+    /// Formats an event like Docker's classic builder. The result may be empty.
     pub fn format(&mut self, event: EventKind) -> String {
         match event {
             EventKind::Started { number, total, text } => {
@@ -60,7 +60,7 @@ impl OutputFormatter {
     }
 }
 
-/// The beginning of an id.
+/// Truncates an ID for display.
 pub fn short_id(id: &str) -> &str {
     let hex = id.trim_start_matches("sha256:");
     hex.get(..SHORT_ID_LEN).unwrap_or(hex)

@@ -1,4 +1,4 @@
-//! What a client wants to have built, from the parameters of its request.
+//! Parses the query parameters and headers of a build request.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,10 @@ use crate::registry_auth;
 use crate::routes::containers::resolve_network;
 use crate::routes::images::platform_param;
 
-/// The header with secrets: a JSON object of base 64 texts by id, in base 64 itself.
+/// Header with build secrets: a base64-encoded JSON object that maps secret IDs to base64-encoded values.
 const SECRETS_HEADER: &str = "x-build-secrets";
 
-/// Numbers that limit the containers of a build, as a container has them.
+/// Resource limits for build containers, as pairs of query parameter and `HostConfig` key.
 const LIMIT_PARAMS: [(&str, &str); 6] = [
     ("memory", "Memory"),
     ("memswap", "MemorySwap"),
@@ -32,7 +32,7 @@ const LIMIT_PARAMS: [(&str, &str); 6] = [
     ("shmsize", "ShmSize"),
 ];
 
-/// What the client lends to the build.
+/// Returns the secrets and registry credentials that the client provides for the build.
 pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
     Ok(StaticCredentials {
         secrets: secrets(headers)?,
@@ -40,17 +40,18 @@ pub fn credentials(headers: &HeaderMap) -> Result<StaticCredentials> {
     })
 }
 
+/// Parses the build options in the query string.
 pub async fn parse(api: &Api, query: &Query) -> Result<Request> {
     for key in ["cgroupparent", "outputs", "securityopt"] {
         if !query.get(key).is_empty() {
-            return Err(Error::unsupported(&format!("{key} of a build")));
+            return Err(Error::unsupported(&format!("build option {key}")));
         }
     }
     if query.flag("squash") {
-        return Err(Error::unsupported("squash of a build"));
+        return Err(Error::unsupported("build option squash"));
     }
     if query.get("version") == "2" {
-        return Err(Error::unsupported("version 2 of this call (use /grpc)"));
+        return Err(Error::unsupported("builder version 2 on this endpoint (use /grpc)"));
     }
     let ContainerCreate { spec, mut settings, endpoints, .. } =
         container_spec::parse("", container_config(query)?)?;
@@ -82,11 +83,12 @@ fn entitlements(query: &Query) -> Result<Vec<Entitlement>> {
     granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
-/// What `RUN --mount=type=secret` shows, from a header of our own: Docker's clients have no way to send it here.
+/// Parses the secrets for `RUN_DURATION --mount=type=secret`. The header is an extension, because Docker clients cannot
+/// send secrets to this endpoint.
 fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
     let Some(header) = headers.get(SECRETS_HEADER) else { return Ok(BTreeMap::new()) };
     let invalid =
-        || Error::invalid(format!("invalid header {SECRETS_HEADER}: want JSON in base 64"));
+        || Error::invalid(format!("invalid header {SECRETS_HEADER}: expected base64-encoded JSON"));
     let json = URL_SAFE.decode(header).map_err(|_| invalid())?;
     let encoded: BTreeMap<String, String> = serde_json::from_slice(&json).map_err(|_| invalid())?;
     let secret = |(id, text): (String, String)| {
@@ -95,7 +97,7 @@ fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> 
     encoded.into_iter().map(secret).collect()
 }
 
-/// A container as those of the build are to be.
+/// Returns the container configuration for the build containers.
 fn container_config(query: &Query) -> Result<Fields> {
     let mut host = json!({
         "NetworkMode": query.get("networkmode"),
@@ -107,7 +109,7 @@ fn container_config(query: &Query) -> Result<Fields> {
         let text = query.get(name);
         if !text.is_empty() {
             let invalid =
-                |_| Error::invalid(format!("invalid {name} '{text}': want a whole number"));
+                |_| Error::invalid(format!("invalid {name} '{text}': expected an integer"));
             host[key] = text.parse::<i64>().map_err(invalid)?.into();
         }
     }
@@ -123,7 +125,7 @@ fn json_param(query: &Query, name: &str) -> Result<Value> {
     }
 }
 
-/// A JSON object of texts. What is null there is not set.
+/// Parses a query parameter as a JSON object of strings, skipping null values.
 fn map_param(query: &Query, name: &str) -> Result<BTreeMap<String, String>> {
     let values: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_value(json_param(query, name)?)
@@ -132,7 +134,7 @@ fn map_param(query: &Query, name: &str) -> Result<BTreeMap<String, String>> {
     Ok(entries.filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
-/// Images, as a JSON list.
+/// Parses `cachefrom`, a JSON array of image references.
 fn parse_cache_from(text: &str) -> Result<Vec<String>> {
     if text.is_empty() {
         return Ok(Vec::new());

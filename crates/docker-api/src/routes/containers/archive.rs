@@ -1,4 +1,4 @@
-//! Files of containers as archives (tar), whether they run or not; and what they have changed of their images.
+//! Copies files to and from running or stopped containers as tar archives, and lists filesystem changes.
 
 use std::io;
 
@@ -20,9 +20,9 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Tells clients what is at the path.
+/// Response header with the metadata of the requested path.
 const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
-/// Bits of Go's file modes, by those of stat(2): folders, links, devices, pipes, sockets, and so on.
+/// Maps stat(2) file types to Go `FileMode` bits: directory, symlink, block device, FIFO, socket and character device.
 const GO_MODES: [(u32, u32); 6] = [
     (0o040_000, 1 << 31),
     (0o120_000, 1 << 27),
@@ -39,7 +39,7 @@ fn path_param(query: &Query) -> Result<&str> {
     }
 }
 
-/// Reads the whole output of a piece of work on files.
+/// Waits for a file operation to finish and returns its output.
 async fn collect_output(mut session: Session, container: &str, path: &str) -> Result<Vec<u8>> {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     let code = loop {
@@ -70,7 +70,7 @@ async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
     serde_json::from_slice(&output).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// The header's text.
+/// Encodes the value of the path stat header.
 fn encode_stat(info: &FileInfo) -> String {
     let kind = GO_MODES.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
     let mode = info.mode & 0o777 | kind.map_or(0, |(_, bits)| *bits);
@@ -95,7 +95,7 @@ pub async fn stat(
     Ok([(PATH_STAT_HEADER, encode_stat(&info))].into_response())
 }
 
-/// `GET /containers/{id}/archive`: the file or folder, under its own name.
+/// `GET /containers/{id}/archive`: returns a file or directory as a tar archive rooted at its base name.
 pub async fn read(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -103,9 +103,9 @@ pub async fn read(
 ) -> Result<Response> {
     let path = path_param(&query)?;
     let info = stat_path(&api, &id, path).await?;
-    // With a dot at its end, the path means the content of the folder, and clients give it another name.
+    // A trailing `/.` selects the directory's contents, which clients rename on extraction.
     let default_name = if path.ends_with("/.") { "." } else { &info.name };
-    // A client of ours says how the entries are to begin.
+    // The `name` parameter is an extension that sets the prefix of the archive entries.
     let name = query.get_all("name").first().copied().unwrap_or(default_name).to_owned();
     let archive = stream_archive(&api, &id, FileAction::Pack { path: path.into(), name }).await?;
     api.emit_container_event(&find(&api, &id)?, "archive-path", &[("path", path)]);
@@ -116,18 +116,18 @@ pub async fn read(
         .into_response())
 }
 
-/// `GET /containers/{id}/export`: all files.
+/// `GET /containers/{id}/export`: exports the container's filesystem.
 pub async fn export(State(api): State<Api>, Path(id): Path<String>) -> Result<Response> {
     let archive = stream_archive(&api, &id, FileAction::Export).await?;
     api.emit_container_event(&find(&api, &id)?, "export", &[]);
     Ok(([(CONTENT_TYPE, "application/octet-stream")], archive).into_response())
 }
 
-/// The archive that an action writes.
+/// Runs `action` and streams the resulting archive.
 async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body> {
     let container = find(api, id)?;
     let (mut session, _) = api.engine().open_files(&container.id, action).await?;
-    // What fails at once is told with the status.
+    // Read the first chunk now, so that early errors are reported in the status code.
     let first = next_chunk(&mut session).await;
     let first = first.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
     let rest = stream::unfold(Some(session), |session| async move {
@@ -135,8 +135,8 @@ async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body>
         match next_chunk(&mut session).await {
             Ok(bytes) => bytes.map(|bytes| (Ok(bytes), Some(session))),
             Err(error) => {
-                // The answer has begun: only its broken end can tell the client.
-                tracing::warn!(%error, "could not copy all files of a container");
+                // The headers are already sent, so aborting the body is the only remaining error signal.
+                tracing::warn!(%error, "failed to copy files from container");
                 Some((Err(error), None))
             }
         }
@@ -144,7 +144,7 @@ async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body>
     Ok(Body::from_stream(stream::iter(first.map(Ok)).chain(rest)))
 }
 
-/// The next bytes of an archive. `None` at its end.
+/// Returns the next chunk of an archive, or `None` at the end.
 async fn next_chunk(session: &mut Session) -> io::Result<Option<Bytes>> {
     let mut reason = String::new();
     loop {
@@ -159,7 +159,7 @@ async fn next_chunk(session: &mut Session) -> io::Result<Option<Bytes>> {
     }
 }
 
-/// `PUT /containers/{id}/archive`: unpacks the body in a folder.
+/// `PUT /containers/{id}/archive`: extracts the request body into a directory.
 pub async fn write(
     State(api): State<Api>,
     Path(id): Path<String>,

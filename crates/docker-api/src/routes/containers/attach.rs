@@ -1,4 +1,4 @@
-//! `POST /containers/{id}/attach`: what a container writes from now on, what it has written, and its input.
+//! `POST /containers/{id}/attach`: streams a container's logs and live output, and forwards its stdin.
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -24,21 +24,21 @@ use crate::logs::LogFormat;
 use crate::query::Query;
 use crate::version::Version;
 
-/// Bytes of input that are passed on at once.
+/// Size of the stdin buffer in bytes.
 const STDIN_BUFFER_SIZE: usize = 16 << 10;
 
-/// What a client wants of a container's streams.
+/// Stream options of an attach request.
 #[derive(Clone)]
 struct AttachOptions {
     stdin: bool,
     stdout: bool,
     stderr: bool,
     framing: LogFormat,
-    /// The keys that leave the container, if it has a terminal.
+    /// Detach key sequence. Set only if the container has a TTY.
     detach_keys: Option<DetachKeys>,
 }
 
-/// Answers with the streams.
+/// Attaches to a container's standard streams.
 pub async fn attach(
     State(api): State<Api>,
     Extension(version): Extension<Version>,
@@ -61,7 +61,7 @@ pub async fn attach(
         framing: LogFormat::new(has_tty, version),
         detach_keys: has_tty.then_some(keys),
     };
-    // It listens before the client is answered, who may start the container then.
+    // Attach before responding, because the client may start the container as soon as it receives the response.
     let attachment = if follow { Some(api.engine().attach(&container.id).await?) } else { None };
     let logs = log_frames(&api, &container, &options, include_logs)?;
     api.emit_container_event(&container, "attach", &[]);
@@ -79,7 +79,7 @@ pub async fn attach(
     }
 }
 
-/// What the container has written.
+/// Returns the container's existing log output as frames.
 fn log_frames(
     api: &Api,
     container: &ContainerState,
@@ -104,7 +104,7 @@ fn encode_frame(framing: LogFormat, stream: LogStream, parts: &[&[u8]]) -> Bytes
     frame.into()
 }
 
-/// What the container writes, once it runs.
+/// Waits for the container to start and streams its output as frames.
 async fn output_frames(
     attachment: Option<Attachment>,
     options: AttachOptions,
@@ -121,7 +121,7 @@ async fn output_frames(
 }
 
 impl AttachOptions {
-    /// The next frame of a stream that the client wants.
+    /// Returns the next frame from a selected stream.
     async fn next_frame(&self, output: &mut Output) -> Option<Bytes> {
         loop {
             let (stream, bytes) = output.next().await?;
@@ -133,7 +133,7 @@ impl AttachOptions {
     }
 }
 
-/// A client who listens and may write.
+/// A bidirectional attach session over a hijacked connection.
 struct AttachSession {
     engine: Engine,
     container: ContainerState,
@@ -173,7 +173,7 @@ impl AttachSession {
         let _ = writer.shutdown().await;
     }
 
-    /// Passes on what the client sends. If nobody else is to write to the container, the end is that of its input too.
+    /// Forwards the client's input to the container. With `StdinOnce`, also closes the container's stdin at EOF.
     fn forward_input(
         &self,
         mut reader: ReadHalf<TokioIo<Upgraded>>,
@@ -198,7 +198,7 @@ impl AttachSession {
             }
             input.close();
             if stdin_once {
-                // It fails if the container has ended.
+                // Fails if the container has already exited.
                 let _ = engine.close_input(&id).await;
             }
         }

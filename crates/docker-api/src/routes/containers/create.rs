@@ -1,4 +1,4 @@
-//! `POST /containers/create`: a container is made, and does not run yet.
+//! `POST /containers/create`: creates a container without starting it.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ use crate::fields::Fields;
 use crate::query::Query;
 use crate::routes::images;
 
-/// Answers with its id.
+/// Creates a container and returns its ID.
 pub async fn create(
     State(api): State<Api>,
     audit: Audit,
@@ -60,10 +60,10 @@ pub async fn create(
     Ok((StatusCode::CREATED, Json(json!({ "Id": container.id, "Warnings": warnings }))))
 }
 
-/// Refuses an image of this node that is for another platform than the one asked for. Clients pull the right one then.
+/// Fails with 404 if the local image does not match the requested platform, so that the client pulls the correct image.
 async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<()> {
     let Some(requested) = images::platform_param(query)? else { return Ok(()) };
-    // The creation says so if there is no such image.
+    // A missing image is reported when the container is created.
     let Ok(image) = api.engine().images().get(reference).await else { return Ok(()) };
     let actual = &image.platform;
     let variant_matches = requested.variant.is_none()
@@ -82,7 +82,7 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<()>
     )))
 }
 
-/// A folder of the host that `-v` names is made if it is missing, as Docker does it.
+/// Creates a missing host directory for a `-v` bind mount, as Docker does.
 async fn create_bind_source(source: PathBuf) -> Result<()> {
     tokio::fs::create_dir_all(&source).await.map_err(|error| {
         let source = source.display();
@@ -90,8 +90,8 @@ async fn create_bind_source(source: PathBuf) -> Result<()> {
     })
 }
 
-/// The id of a network of this node, or the name of one of the cluster. One that does not exist yet is looked for again at the
-/// start.
+/// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown network is looked
+/// up again when the container starts.
 pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     if reference == swarm_standalone::network::BRIDGE {
         return Ok(api.containers().default_network().await?.id);
@@ -102,11 +102,11 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     let request = GetNetworkRequest { network: reference.clone() };
     let existing =
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);
-    // The start says that there is none, if that is still so.
+    // If the network still does not exist at start, the error is reported then.
     Ok(existing.map_or(reference, |network| network.name().to_owned()))
 }
 
-/// Adds the volumes and binds of another container, where there is nothing yet.
+/// Adds the volumes and bind mounts of another container, skipping targets that are already mounted.
 fn add_volumes_from(
     api: &Api,
     other: &str,

@@ -1,4 +1,5 @@
-//! `EndpointSettings`: a container in a network. It is written without a value between, because lists of containers are long.
+//! `EndpointSettings`: a container's attachment to a network. Serialized without an intermediate JSON value, because
+//! container lists can be long.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,7 +8,7 @@ use serde::ser::{Serialize, Serializer};
 use swarm_standalone::host_config::Endpoint as EndpointConfig;
 use swarm_standalone::network::Ipv6Subnet;
 
-/// Networks by their names.
+/// Endpoints keyed by network name.
 #[derive(Debug, Default)]
 pub struct Networks(pub Vec<(String, Endpoint)>);
 
@@ -17,7 +18,7 @@ impl Serialize for Networks {
     }
 }
 
-/// What is fixed of its addresses.
+/// Static addresses of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize)]
 struct IpamConfig {
     #[serde(rename = "IPv4Address", skip_serializing_if = "Option::is_none")]
@@ -28,7 +29,7 @@ struct IpamConfig {
     link_local: Vec<IpAddr>,
 }
 
-/// As Docker writes it.
+/// Docker's `EndpointSettings` object.
 #[derive(Debug, Clone, Default, serde::Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Endpoint {
@@ -59,7 +60,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Of this container, which also stands for its end in the network: that has no id of its own.
+    /// Creates an endpoint. Endpoints have no separate ID, so the container ID is used.
     pub fn new(network: &str, container: &str) -> Self {
         Self { network: network.to_owned(), id: container.to_owned(), ..Self::default() }
     }
@@ -68,7 +69,7 @@ impl Endpoint {
         &self.network
     }
 
-    /// The addresses that it has now.
+    /// Sets the current IPv4 address and prefix length.
     pub fn with_address(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
         self.prefix = prefix.unwrap_or(0);
         match address {
@@ -86,13 +87,13 @@ impl Endpoint {
         self
     }
 
-    /// The address that it always has.
+    /// Sets the static IPv4 address.
     pub fn with_static_ip(mut self, address: Option<Ipv4Addr>) -> Self {
         self.ipam_config = address.map(|_| IpamConfig { address, ..IpamConfig::default() });
         self
     }
 
-    /// Everything that a user has asked for.
+    /// Applies the user-specified endpoint configuration.
     pub fn with_config(mut self, config: &EndpointConfig) -> Self {
         let ipam = IpamConfig {
             address: config.static_ipv4,
@@ -107,7 +108,7 @@ impl Endpoint {
         self.with_links(&config.links)
     }
 
-    /// The IPv6 address that it has now, in which subnet, and the gateway there.
+    /// Sets the current IPv6 address, prefix length and gateway.
     pub fn with_address6(mut self, address: Option<Ipv6Addr>, subnet: Option<Ipv6Subnet>) -> Self {
         if let (Some(address), Some(Ipv6Subnet { subnet, gateway })) = (address, subnet) {
             self.address6 = address.to_string();
@@ -124,7 +125,7 @@ impl Endpoint {
         self
     }
 
-    /// The names that it was given, and all by which others find it.
+    /// Sets the configured aliases and the full list of DNS names.
     pub fn with_names(mut self, aliases: &[String], names: &[String]) -> Self {
         let non_empty = |names: &[String]| Some(names.to_vec()).filter(|names| !names.is_empty());
         (self.aliases, self.dns_names) = (non_empty(aliases), non_empty(names));
@@ -132,7 +133,7 @@ impl Endpoint {
     }
 }
 
-/// Hardware addresses follow from the others.
+/// Derives the MAC address from an IPv4 address.
 pub fn mac_from_ip(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")

@@ -1,4 +1,4 @@
-//! `HostConfig`: what a container was given of its host. Docker always writes nearly every key of it.
+//! `HostConfig` in inspect responses. Docker always includes nearly all of its keys.
 
 use serde_json::{Value, json};
 use swarm_docker_types::ObjectBuilder;
@@ -8,10 +8,10 @@ use swarm_standalone::restart::RestartPolicy;
 
 use super::network_settings::default_network_mode;
 
-/// Keys that Docker writes only if they were set.
+/// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: &[&str] = &["Mounts", "Tmpfs"];
 
-/// Keys of settings that containers of this engine do not have, by what Docker writes for none.
+/// Keys for settings that this engine does not support, grouped by the default value that Docker reports.
 const NULL_KEYS: &[&str] = &[
     "Binds",
     "BlkioDeviceReadBps",
@@ -43,7 +43,7 @@ const ZERO_KEYS: &[&str] = &[
     "IOMaximumIOps",
 ];
 
-/// Of this container.
+/// Returns the container's `HostConfig`.
 pub fn host_config(container: &ContainerState) -> Value {
     let spec = container.spec();
     let doc = NULL_KEYS.iter().fold(ObjectBuilder::default(), |doc, key| doc.set(key, Value::Null));
@@ -88,14 +88,14 @@ pub fn host_config(container: &ContainerState) -> Value {
         .set("MaskedPaths", paths(profile::MASKED_PATHS))
         .set("ReadonlyPaths", paths(profile::READONLY_PATHS))
         .set("MemorySwappiness", spec.resources.swappiness)
-        // Clients write 0 for what they leave to the daemon.
+        // Clients send 0 to select the daemon's default.
         .set("ShmSize", container.plan().shm_size)
         .set("NetworkMode", network_mode(container))
         .set("RestartPolicy", restart_policy(container, settings.restart))
         .build()
 }
 
-/// With what the client has written in place of what is the same here.
+/// Overrides the values in `doc` with the values from the create request.
 fn merge_requested(doc: ObjectBuilder, requested: &Value) -> ObjectBuilder {
     let defaults = doc.build();
     let Value::Object(defaults) = defaults else { return ObjectBuilder::default() };
@@ -111,7 +111,7 @@ fn merge_requested(doc: ObjectBuilder, requested: &Value) -> ObjectBuilder {
     OPTIONAL_KEYS.iter().fold(doc, |doc, key| doc.some(key, lookup(key)))
 }
 
-/// The log of a user's container as it was asked for; one without a driver has the default one.
+/// Returns the requested log configuration of a standalone container. The driver defaults to `json-file`.
 fn log_config(requested: &Value) -> Value {
     let requested = &requested["LogConfig"];
     let kind = requested["Type"].as_str().filter(|kind| !kind.is_empty()).unwrap_or("json-file");
@@ -163,7 +163,7 @@ fn resources(doc: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
         .set("Ulimits", ulimits)
 }
 
-/// Go writes a list without elements so.
+/// Returns `null` for an empty list, like Go's encoding of a nil slice.
 pub fn or_null(list: &[String]) -> Value {
     if list.is_empty() { Value::Null } else { json!(list) }
 }

@@ -1,4 +1,4 @@
-//! A container as JSON, in short and in full.
+//! Container summaries and inspect responses.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -20,8 +20,8 @@ use super::size::Size;
 use crate::api::Api;
 use crate::routes::images;
 
-/// An element of the list of containers. It is written without a [`Value`] between: lists are long, and dashboards ask for them
-/// again and again.
+/// An entry in the container list. Serialized without an intermediate [`Value`], because lists can be long and
+/// dashboards poll them frequently.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Summary<'c> {
@@ -45,7 +45,7 @@ pub struct Summary<'c> {
     mounts: Vec<Value>,
 }
 
-/// What a list has of `NetworkSettings`.
+/// The subset of `NetworkSettings` in a list entry.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SummaryNetworkSettings {
@@ -53,7 +53,7 @@ struct SummaryNetworkSettings {
 }
 
 impl<'c> Summary<'c> {
-    /// What is to be said of `container` at `now`, with its size if that was measured.
+    /// Summarizes `container` at time `now`. `size` is `None` if the size was not measured.
     pub fn new(
         api: &Api,
         container: &'c ContainerState,
@@ -86,14 +86,14 @@ impl<'c> Summary<'c> {
     }
 }
 
-/// Words with spaces are put between quotes.
+/// Formats a command line, quoting arguments that contain spaces.
 fn format_command(args: &[String]) -> String {
     let quoted = |arg: &String| if arg.contains(' ') { format!("'{arg}'") } else { arg.clone() };
     let first = args.iter().take(1).cloned();
     first.chain(args.iter().skip(1).map(quoted)).collect::<Vec<_>>().join(" ")
 }
 
-/// `Up 5 minutes (healthy)`
+/// Formats the status, such as `Up 5 minutes (healthy)`.
 fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
     let since = |start: u64| {
         let elapsed = u64::try_from(now).unwrap_or(0).saturating_sub(start);
@@ -117,7 +117,7 @@ fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
     }
 }
 
-/// The word that Docker has for it.
+/// Returns the Docker name of a health state.
 pub fn health_name(state: HealthState) -> &'static str {
     match state {
         HealthState::None => "none",
@@ -127,7 +127,7 @@ pub fn health_name(state: HealthState) -> &'static str {
     }
 }
 
-/// All there is to say of a container.
+/// Builds the inspect response for a container.
 pub fn inspect_response(
     container: &ContainerState,
     image: Option<&Image>,
@@ -173,7 +173,7 @@ pub fn inspect_response(
         .build()
 }
 
-/// Go's zero for a time that has not come.
+/// Formats a timestamp, using Go's zero time for `None`.
 fn format_time(nanos: Option<u64>) -> String {
     let time = nanos.map(|nanos| from_nanos(i64::try_from(nanos).unwrap_or(i64::MAX)));
     rfc3339_or_zero(time.as_ref())
@@ -256,7 +256,7 @@ fn config(container: &ContainerState, image: Option<&Image>, net_state: &Network
         .build()
 }
 
-/// What was asked for, and what the image has beside it. A name without a value takes one away.
+/// Merges the container's environment with the image's. A name without a value unsets the image's variable.
 fn environment(spec: &ContainerSpec, image: &[String]) -> Vec<String> {
     let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
     let overridden: HashSet<String> = spec.env.iter().map(name).collect();
@@ -264,7 +264,7 @@ fn environment(spec: &ContainerSpec, image: &[String]) -> Vec<String> {
     spec.env.iter().chain(inherited).cloned().collect()
 }
 
-/// What is said twice in it is for older clients, who look at the default network alone.
+/// Builds `NetworkSettings`. The top-level fields duplicate the default bridge endpoint for older clients.
 fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Value {
     let networks = json!(net_state.networks(container));
     let mut settings = json!({
@@ -295,10 +295,10 @@ fn network_settings(container: &ContainerState, net_state: &NetworkState) -> Val
     settings
 }
 
-/// Something that is mounted into a container.
+/// A mount point of a container.
 pub struct MountPoint {
     kind: &'static str,
-    /// Of a volume.
+    /// Volume name. Empty for other mount types.
     name: String,
     source: String,
     target: String,
@@ -329,13 +329,14 @@ impl MountPoint {
         if let Some(name) = volume {
             return MountPoint { kind: "volume", name: name.clone(), ..bound };
         }
-        // In records of earlier versions, the folder of a volume's content is in one of the volume's name.
+        // Records from earlier versions have no volume name. Use the name of the data directory's parent, which is named
+        // after the volume.
         let dir = source.parent().and_then(|parent| parent.file_name());
         let name = dir.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         MountPoint { kind: "volume", name, ..bound }
     }
 
-    /// Whether it is the volume of this name, or where this path leads.
+    /// Returns whether `filter` equals the volume name or the destination path.
     pub fn matches(&self, filter: &str) -> bool {
         self.name == filter || self.target == filter
     }
@@ -355,7 +356,7 @@ impl MountPoint {
     }
 }
 
-/// What was mounted for the container and its image.
+/// Returns the container's mount points, including volumes declared by its image.
 pub fn mounts(container: &ContainerState) -> Vec<MountPoint> {
     container.plan().mounts.iter().map(|mount| MountPoint::new(container, mount)).collect()
 }

@@ -1,4 +1,4 @@
-//! What is done with a container after it was made: it is started, ended, suspended, changed and removed.
+//! Container lifecycle endpoints: start, stop, pause, update and remove.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::{Filters, Query};
 
-/// `start`: 304 if it runs already.
+/// `POST /containers/{id}/start`: returns 304 if the container is already running.
 pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
     let container = find(&api, &id)?;
     if container.is_paused {
@@ -29,7 +29,7 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
         return Ok(StatusCode::NOT_MODIFIED);
     }
     match api.containers().start(&container.id).await {
-        // Somebody else has just started it.
+        // A concurrent request started the container.
         Err(ContainersError::InvalidState(_)) if find(&api, &id)?.phase == Phase::Running => {
             Ok(StatusCode::NOT_MODIFIED)
         }
@@ -37,14 +37,15 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
     }
 }
 
-/// The signal and the patience that a stop is asked for.
+/// Parses the stop signal and timeout.
 fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
     let name = Some(query.get("signal")).filter(|text| !text.is_empty());
     let signal = name.map(|text| signal(text).map_err(Error::invalid)).transpose()?;
     let grace = match query.get("t") {
         "" => None,
         text => {
-            let invalid = |_| Error::invalid(format!("invalid t '{text}': want seconds"));
+            let invalid =
+                |_| Error::invalid(format!("invalid t '{text}': expected a number of seconds"));
             let seconds = text.parse::<i64>().map_err(invalid)?;
             Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX))))
         }
@@ -52,7 +53,7 @@ fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
     Ok((signal, grace))
 }
 
-/// `stop`: 304 if it does not run.
+/// `POST /containers/{id}/stop`: returns 304 if the container is not running.
 pub async fn stop(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -63,7 +64,7 @@ pub async fn stop(
     Ok(if was_running { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED })
 }
 
-/// `restart`
+/// `POST /containers/{id}/restart`
 pub async fn restart_container(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -74,7 +75,7 @@ pub async fn restart_container(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `kill`
+/// `POST /containers/{id}/kill`
 pub async fn kill(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -94,7 +95,7 @@ pub async fn kill(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `pause`
+/// `POST /containers/{id}/pause`
 pub async fn pause(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
     let container = find(&api, &id)?;
     if container.is_paused {
@@ -106,7 +107,7 @@ pub async fn pause(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `unpause`
+/// `POST /containers/{id}/unpause`
 pub async fn unpause(State(api): State<Api>, Path(id): Path<String>) -> Result<StatusCode> {
     let container = find(&api, &id)?;
     if !container.is_paused {
@@ -125,7 +126,7 @@ fn check_running(container: &ContainerState) -> Result<()> {
     Err(Error::new(StatusCode::CONFLICT, message))
 }
 
-/// `rename`
+/// `POST /containers/{id}/rename`
 pub async fn rename(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -139,7 +140,7 @@ pub async fn rename(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `update`: what is not given stays as it is.
+/// `POST /containers/{id}/update`: omitted settings are left unchanged.
 pub async fn update(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -157,7 +158,7 @@ pub async fn update(
     Ok(Json(json!({ "Warnings": warnings })))
 }
 
-/// `resize`
+/// `POST /containers/{id}/resize`
 pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
     let (size, container) = (terminal_size(&query)?, find(&api, &id)?);
     api.engine().resize(&container.id, size).await?;
@@ -166,17 +167,17 @@ pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query
     Ok(())
 }
 
-/// Height and width of a terminal.
+/// Parses the terminal height and width.
 pub fn terminal_size(query: &Query) -> Result<TerminalSize> {
     let dimension = |name| {
         let text = query.get(name);
-        let message = || format!("invalid {name} '{text}': want a number of characters");
+        let message = || format!("invalid {name} '{text}': expected a number of characters");
         text.parse::<u16>().map_err(|_| Error::invalid(message()))
     };
     Ok(TerminalSize { rows: dimension("h")?, columns: dimension("w")? })
 }
 
-/// `DELETE /containers/{id}/{alias}`: a link, whose name begins with that of the container that has it.
+/// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the owning container.
 pub async fn remove_link(
     State(api): State<Api>,
     Path((id, alias)): Path<(String, String)>,
@@ -196,7 +197,7 @@ pub async fn remove(
     query: Query,
 ) -> Result<StatusCode> {
     if query.flag("link") {
-        return Err(Error::invalid(format!("Cannot remove link {id}: want CONTAINER/NAME")));
+        return Err(Error::invalid(format!("Cannot remove link {id}: expected CONTAINER/NAME")));
     }
     let volumes = if query.flag("v") { RemoveVolumes::Anonymous } else { RemoveVolumes::Keep };
     api.containers().remove(&find(&api, &id)?.id, query.flag("force"), volumes).await?;
@@ -211,7 +212,7 @@ pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result
         |container: &ContainerState| matches_prune_filters(container, &filters, until);
     let (mut reclaimed, containers) = (0, api.engine().list());
     for container in containers.iter().filter(|c| c.phase != Phase::Running && should_prune(c)) {
-        // One that is gone meanwhile takes nothing any more.
+        // A concurrently removed container uses no disk space.
         reclaimed += api.engine().writable_layer_size(&container.id).await.unwrap_or(0);
     }
     let removed = api.containers().prune(should_prune).await?;

@@ -1,5 +1,5 @@
-//! Limits that this host cannot give: what makes no sense here is refused when it is asked for, and what the kernel does not know
-//! is left out with a warning, as Docker does it.
+//! Validates resource limits against the host. As in Docker, invalid limits are rejected, and limits that the kernel
+//! does not support are discarded with a warning.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use swarm_engine::{Resources, cgroup};
 use crate::api::Api;
 use crate::error::{Error, Result};
 
-/// A hundredth of a CPU: the kernel knows no smaller part.
+/// Smallest CPU limit that the kernel supports (0.01 CPUs), in nano-CPUs.
 const MIN_NANO_CPUS: u64 = 10_000_000;
 const NANOS_PER_CPU: u64 = 1_000_000_000;
 
-/// Checks the limits, and returns warnings.
+/// Validates the limits and returns a warning for each discarded limit.
 pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
     let host = (api.system_info().describe)().resources.unwrap_or_default();
     let cpus = u64::try_from(host.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
@@ -23,7 +23,7 @@ pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
     };
     if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
         limits.swappiness = None;
-        warn_discarded("memory swappiness of single containers");
+        warn_discarded("per-container memory swappiness");
     }
     if limits.blkio_weight.is_some() && !cgroup::supports_io_weight() {
         limits.blkio_weight = None;
@@ -32,7 +32,7 @@ pub fn validate(api: &Api, limits: &mut Resources) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// A host that does not know its number of `cpus` has 0, and refuses none.
+/// Validates the CPU limits. Skips validation if `cpus` is 0, which means that the host's CPU count is unknown.
 fn validate_cpus(limits: &Resources, cpus: u64) -> Result<()> {
     if cpus == 0 {
         return Ok(());
@@ -58,7 +58,7 @@ fn validate_cpus(limits: &Resources, cpus: u64) -> Result<()> {
     }
 }
 
-/// Reads a list of CPUs such as `0-2,4`. `None` if it is none.
+/// Parses a CPU list such as `0-2,4`. Returns `None` if the list is invalid.
 fn parse_cpuset(text: &str) -> Option<BTreeSet<u16>> {
     let mut cpus = BTreeSet::new();
     for part in text.split(',') {

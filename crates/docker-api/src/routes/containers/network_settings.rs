@@ -1,4 +1,5 @@
-//! The networks and ports of containers: for those of tasks, what this node's agent knows, for others what is kept with them.
+//! Container networks and ports. Task containers use the local agent's state, and standalone containers use their stored
+//! settings.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -16,25 +17,25 @@ use super::endpoint::{Endpoint, Networks};
 use super::port_filter::PortFilter;
 use crate::api::{Api, NodeAssignments};
 
-/// Whether the container runs a task of the cluster.
+/// Returns whether the container belongs to a swarm task.
 pub fn is_task(container: &ContainerState) -> bool {
     container.task_labels().is_some_and(|labels| labels.contains_key(TASK_LABEL))
 }
 
-/// The tasks, networks and images of this node, by id.
+/// Snapshot of this node's tasks, networks and exposed image ports, keyed by ID.
 #[derive(Debug, Default)]
 pub struct NetworkState {
     tasks: HashMap<String, Arc<Task>>,
     networks: HashMap<String, Network>,
-    /// Those that belong to no cluster.
+    /// Node-local networks.
     local_networks: HashMap<String, LocalNetwork>,
-    /// What images expose, such as `80/tcp`.
+    /// Exposed ports, such as `80/tcp`, keyed by image ID.
     exposed: HashMap<String, Vec<String>>,
-    /// Ids of containers that are about to be started again.
+    /// IDs of containers with a pending restart.
     restarting: BTreeSet<String>,
 }
 
-/// A port of the host that leads to a container.
+/// A host port that is mapped to a container port.
 struct PortBinding {
     host_ip: String,
     published: u32,
@@ -43,13 +44,13 @@ struct PortBinding {
 }
 
 impl NetworkState {
-    /// Of these containers.
+    /// Collects the state needed to describe `containers`.
     pub async fn collect(api: &Api, containers: &[ContainerState]) -> Self {
         let NodeAssignments { tasks, networks } = (api.system_info().assignments)();
         let images: BTreeSet<&String> = containers.iter().map(|c| &c.image_id).collect();
         let mut exposed = HashMap::new();
         for id in images {
-            // One that was removed meanwhile exposes nothing.
+            // Skip images that were removed concurrently.
             if let Ok(image) = api.engine().images().get(id).await {
                 exposed.insert(id.clone(), image.config.exposed_ports.into_keys().collect());
             }
@@ -66,7 +67,7 @@ impl NetworkState {
         }
     }
 
-    /// Docker's word for the state of the container.
+    /// Returns the Docker name of the container's state.
     pub fn state(&self, container: &ContainerState) -> &'static str {
         match container.phase {
             Phase::Running if container.is_paused => "paused",
@@ -79,7 +80,7 @@ impl NetworkState {
         self.tasks.get(container.task_labels()?.get(TASK_LABEL)?).map(|task| &**task)
     }
 
-    /// Returns the names and ids by which a filter selects the container's networks.
+    /// Returns the names and IDs that the `network` filter matches for the container.
     pub fn network_names(&self, container: &ContainerState) -> Vec<String> {
         let networks = self.networks(container).0.into_iter();
         let names = networks.flat_map(|(name, endpoint)| [name, endpoint.network_id().to_owned()]);
@@ -111,7 +112,7 @@ impl NetworkState {
         Networks(endpoints.collect())
     }
 
-    /// Those of a container of a user.
+    /// Returns the networks of a standalone container.
     fn standalone_networks(&self, container: &ContainerState) -> Networks {
         let short_id = container.id.get(..12).unwrap_or_default();
         let settings = Settings::from_container(container);
@@ -141,7 +142,7 @@ impl NetworkState {
         Networks(endpoints.collect())
     }
 
-    /// The ports that this node holds for the container while it runs.
+    /// Returns the host ports that are bound for the container while it is running.
     fn ports(&self, container: &ContainerState) -> Vec<PortBinding> {
         if container.phase != Phase::Running {
             return Vec::new();
@@ -157,7 +158,7 @@ impl NetworkState {
         status.map_or_else(Vec::new, |status| status.host_ports.iter().map(task_binding).collect())
     }
 
-    /// The ports that the container exposes, by itself or by its image.
+    /// Returns the ports exposed by the container or its image.
     fn exposed(&self, container: &ContainerState) -> Vec<String> {
         let mut ports = self.exposed.get(&container.image_id).cloned().unwrap_or_default();
         if container.owner() == Owner::User {
@@ -171,7 +172,7 @@ impl NetworkState {
         ports
     }
 
-    /// `Ports` of an element of the list: also those that nobody holds, while the container runs.
+    /// Returns `PortMapping` for a list entry, including unpublished ports. Empty unless the container is running.
     pub fn port_list(&self, container: &ContainerState) -> Value {
         if container.phase != Phase::Running {
             return json!([]);
@@ -195,7 +196,7 @@ impl NetworkState {
         bindings.iter().map(to_json).chain(exposed).collect()
     }
 
-    /// `NetworkSettings.Ports`: also those that are exposed and nobody holds.
+    /// Returns `NetworkSettings.PortMapping`, including exposed ports that are not published.
     pub fn port_map(&self, container: &ContainerState) -> Value {
         let is_standalone = container.owner() == Owner::User;
         if is_standalone && container.phase != Phase::Running {
@@ -221,7 +222,7 @@ impl NetworkState {
         self.exposed(container).into_iter().map(|name| (name, json!({}))).collect()
     }
 
-    /// Whether the node holds one of the ports of `published`, or the container has one of `exposed`.
+    /// Returns whether a bound host port matches `published` or a container port matches `exposed`.
     pub fn has_port(
         &self,
         container: &ContainerState,
@@ -236,13 +237,13 @@ impl NetworkState {
 }
 
 impl PortBinding {
-    /// `80/tcp`
+    /// Returns the container port and protocol, such as `80/tcp`.
     fn name(&self) -> String {
         format!("{}/{}", self.target, self.protocol)
     }
 }
 
-/// A container of a user in a network of the cluster.
+/// Returns the endpoint of a standalone container in a swarm-scoped network.
 fn cluster_endpoint(
     network: &ClusterNetwork,
     container: &ContainerState,
@@ -277,7 +278,7 @@ fn standalone_binding(port: &HostPort) -> PortBinding {
     }
 }
 
-/// `HostConfig.NetworkMode` of a container whose client has not given one.
+/// Returns `HostConfig.NetworkMode` for a container that was created without a network mode.
 pub fn default_network_mode(container: &ContainerState) -> &'static str {
     match container.spec().network {
         NetworkMode::Host => "host",

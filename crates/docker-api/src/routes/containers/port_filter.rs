@@ -1,38 +1,38 @@
-//! Filters for ports: `80`, `80/udp`, `8000-8080/tcp`.
+//! Port filters, such as `80`, `80/udp` and `8000-8080/tcp`.
 
 use std::ops::RangeInclusive;
 
 use crate::error::{Error, Result};
 
-/// Ranges of ports, each of one protocol.
+/// A set of port ranges with their protocols.
 #[derive(Debug, Default, PartialEq)]
 pub struct PortFilter(Vec<(RangeInclusive<u32>, String)>);
 
 impl PortFilter {
-    /// Reads the values of the filter `key`.
+    /// Parses the values of the filter `key`.
     pub fn parse(key: &str, values: &[String]) -> Result<Self> {
         let parse_value = |text: &String| {
             parse_range(text).ok_or_else(|| {
                 Error::invalid(format!(
-                    "invalid filter '{key}={text}': want PORT, FIRST-LAST or one of them with \
-                     /tcp, /udp or /sctp"
+                    "invalid filter '{key}={text}': expected PORT or START-END, optionally \
+                     followed by /tcp, /udp or /sctp"
                 ))
             })
         };
         values.iter().map(parse_value).collect::<Result<_>>().map(Self)
     }
 
-    /// Whether there is no such filter.
+    /// Returns whether the filter has no values.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a port is among them.
+    /// Returns whether the port matches the filter.
     pub fn matches(&self, port: u32, protocol: &str) -> bool {
         self.0.iter().any(|(range, proto)| range.contains(&port) && proto == protocol)
     }
 
-    /// The same for a port as `80/tcp`.
+    /// Returns whether a port in the form `80/tcp` matches the filter.
     pub fn matches_name(&self, name: &str) -> bool {
         let port = name.split_once('/').and_then(|(port, kind)| Some((port.parse().ok()?, kind)));
         port.is_some_and(|(port, kind)| self.matches(port, kind))

@@ -1,5 +1,5 @@
-//! `POST /containers/{id}/port-forward?port=N`: a connection to a port inside a container. Docker has no such call; `swarmctl`
-//! makes it for each connection that it carries there.
+//! `POST /containers/{id}/port-forward?port=N`: connects to a port inside a container. This endpoint is an extension of
+//! the Docker API, which `swarmctl` calls once per forwarded connection.
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::hijack::UpgradeRequest;
 use crate::query::Query;
 
-/// Answers when the program in the container has taken the connection, whose bytes follow both ways.
+/// Responds once the container has accepted the connection, then copies data in both directions.
 pub async fn connect(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -20,16 +20,17 @@ pub async fn connect(
 ) -> Result<Response> {
     let text = query.get("port");
     let port = text.parse::<u16>().ok().filter(|port| *port > 0);
-    let port =
-        port.ok_or_else(|| Error::invalid(format!("invalid port '{text}': want 1-65535")))?;
+    let port = port.ok_or_else(|| {
+        Error::invalid(format!("invalid port '{text}': expected a number from 1 to 65535"))
+    })?;
     let upgrade = UpgradeRequest::from_request(&mut request);
-    let upgrade =
-        upgrade.ok_or_else(|| Error::invalid("want an upgrade of the connection to tcp"))?;
+    let upgrade = upgrade
+        .ok_or_else(|| Error::invalid("this endpoint requires a connection upgrade to tcp"))?;
     let container = find(&api, &id)?;
     let mut upstream = api.containers().dial(&container.id, port).await?;
     Ok(upgrade.accept_as("tcp", move |mut client| async move {
         if let Err(error) = copy_bidirectional(&mut client, &mut upstream).await {
-            tracing::debug!(%error, container = container.id, port, "a connection was broken off");
+            tracing::debug!(%error, container = container.id, port, "forwarded connection failed");
         }
     }))
 }

@@ -1,4 +1,4 @@
-//! What containers take on the node's disk.
+//! Container disk usage.
 
 use std::collections::HashMap;
 
@@ -7,27 +7,27 @@ use swarm_engine::ContainerState;
 
 use crate::api::Api;
 
-/// The sizes of some containers, by id.
+/// Container sizes, keyed by ID.
 #[derive(Debug, Default)]
 pub struct Sizes(HashMap<String, Size>);
 
-/// Bytes on the disk.
+/// Disk usage of a container in bytes.
 #[derive(Debug)]
 pub struct Size {
-    /// What the container has written.
+    /// Size of the writable layer.
     pub writable: u64,
     image: u64,
 }
 
 impl Size {
-    /// With its image.
+    /// Returns the combined size of the writable layer and the image.
     pub fn total(&self) -> u64 {
         self.writable + self.image
     }
 }
 
 impl Sizes {
-    /// Measures `containers`. One that was removed meanwhile has no size.
+    /// Measures `containers`, skipping any that were removed concurrently.
     pub async fn measure(api: &Api, containers: &[ContainerState]) -> Self {
         let mut sizes = HashMap::new();
         for container in containers {
@@ -41,12 +41,12 @@ impl Sizes {
         Self(sizes)
     }
 
-    /// The size of the container, if it was measured.
+    /// Returns the container's size, if it was measured.
     pub fn get(&self, container: &ContainerState) -> Option<&Size> {
         self.0.get(&container.id)
     }
 
-    /// Adds the size of `container` to what is shown of it, if it was measured.
+    /// Adds the container's size to an inspect response, if it was measured.
     pub fn add_to_response(&self, container: &ContainerState, mut response: Value) -> Value {
         if let Some(size) = self.get(container) {
             response["SizeRw"] = size.writable.into();

@@ -1,4 +1,4 @@
-//! What a container uses, and its processes.
+//! Container resource statistics and process lists.
 
 use std::convert::Infallible;
 use std::process::Output;
@@ -23,14 +23,14 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Between two answers of a stream; clients compute rates from it.
+/// Interval between streamed samples. Clients compute rates from consecutive samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// What `ps` may take on a busy host.
+/// Timeout for `ps`, long enough for a busy host.
 const PS_TIMEOUT: Duration = Duration::from_secs(10);
-/// A user that nobody is. As one, `ps` cannot read the environment of processes, whatever it is asked for: that may have secrets,
-/// and clients that may only look ask too.
+/// Unassigned UID for running `ps`, so that it cannot read process environments regardless of its arguments.
+/// Environments may contain secrets, and read-only clients can call this endpoint.
 const UNUSED_UID: u32 = u32::MAX - 1;
-/// The kernel counts the host's CPU time in hundredths of a second.
+/// The kernel reports host CPU time in ticks of 1/100 second.
 const NANOS_PER_TICK: u64 = 10_000_000;
 
 /// `GET /containers/{id}/stats`
@@ -53,7 +53,7 @@ pub async fn stats(
             if previous.taken_at.is_some() {
                 sleep(SAMPLE_INTERVAL).await;
             }
-            // It may be removed meanwhile.
+            // The container may have been removed since the last sample.
             let container = find(&api, &container.id).ok()?;
             let current = Sample::take(&api, &container).await.ok()?;
             let line = Bytes::from(format!("{}\n", current.to_json(&container, &previous)));
@@ -62,7 +62,7 @@ pub async fn stats(
     Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(samples)).into_response())
 }
 
-/// A first sample, and the time until the next one. Of a container that does not run there is nothing to wait for.
+/// Takes the first sample, then waits one interval if the container is running.
 async fn take_baseline(api: &Api, container: &ContainerState) -> Result<Sample> {
     let first = Sample::take(api, container).await?;
     if container.phase == Phase::Running {
@@ -71,15 +71,15 @@ async fn take_baseline(api: &Api, container: &ContainerState) -> Result<Sample> 
     Ok(first)
 }
 
-/// What was used at one moment.
+/// Resource usage at a point in time.
 #[derive(Default)]
 struct Sample {
     taken_at: Option<SystemTime>,
     usage: Usage,
     traffic: Vec<(String, Traffic)>,
-    /// CPU time of the whole host, nanoseconds.
+    /// Total host CPU time in nanoseconds.
     host_cpu: u64,
-    /// Bytes of the whole host.
+    /// Total host memory in bytes.
     host_memory: Option<u64>,
 }
 
@@ -147,14 +147,14 @@ impl Sample {
     }
 }
 
-/// The first line has the time of all CPUs: of users, nice ones, the kernel, idle and more.
+/// Parses `/proc/stat`. The first line has the user, nice, system, idle and other times, summed over all CPUs.
 fn parse_host_cpu(stat: &str) -> u64 {
     let line = stat.lines().next().unwrap_or_default();
     let numbers = line.split_whitespace().skip(1).take(8);
     numbers.filter_map(|n| n.parse::<u64>().ok()).sum::<u64>() * NANOS_PER_TICK
 }
 
-/// `MemTotal:  1024 kB` is the first line.
+/// Parses the first line of `/proc/meminfo`, such as `MemTotal:  1024 kB`, into bytes.
 fn parse_host_memory(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().next()?.strip_prefix("MemTotal:")?;
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
@@ -193,7 +193,7 @@ fn blkio_stats(disks: &[DiskUsage]) -> Value {
     })
 }
 
-/// `GET /containers/{id}/top`: what the host's `ps` says of the container's processes.
+/// `GET /containers/{id}/top`: lists the container's processes using the host's `ps`.
 pub async fn top(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -222,29 +222,29 @@ pub async fn top(
     let pid_list = processes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let mut output = ps(args, Some(&pid_list)).await.map_err(|reason| failed(&reason))?;
     if !output.status.success() {
-        // Some of its options cannot be used with a list of processes.
+        // Some options cannot be combined with a PID list.
         output = ps(args, None).await.map_err(|reason| failed(&reason))?;
     }
     if !output.status.success() {
-        // Its first line is the reason. The others tell how it is used.
+        // The first line is the error message; the rest is usage text.
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reason = stderr.trim().lines().next().unwrap_or_default();
         return Err(failed(reason.trim_start_matches("error: ")));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| failed("it shows no column PID"))
+    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| failed("output has no PID column"))
 }
 
-/// Runs `ps`, which shows the processes that its arguments are about, or those in this list.
+/// Runs `ps` with `args`, restricted to the comma-separated PIDs in `processes` if specified.
 async fn ps(args: &str, processes: Option<&str>) -> Result<Output, String> {
     let mut ps = Command::new("ps");
     ps.args(args.split_whitespace()).args(processes.map(|list| format!("-q{list}")));
     ps.uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
     let output = timeout(PS_TIMEOUT, ps.output()).await;
-    output.map_err(|_| "it takes too long".to_owned())?.map_err(|error| error.to_string())
+    output.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())
 }
 
-/// The lines of `ps` about `processes`, in its columns. The last one may have spaces.
+/// Parses `ps` output into titles and the rows for `processes`. The last column may contain spaces.
 fn parse_ps_output(text: &str, processes: &[i32]) -> Option<Value> {
     let mut lines = text.lines();
     let titles: Vec<&str> = lines.next()?.split_whitespace().collect();

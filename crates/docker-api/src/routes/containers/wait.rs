@@ -1,4 +1,4 @@
-//! `POST /containers/{id}/wait`: the exit code of a container, once it has one.
+//! `POST /containers/{id}/wait`: waits for a container to exit and returns its exit code.
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// The head of the answer comes at once, because clients wait for it before they go on.
+/// Sends the response headers immediately, because clients block until they receive them.
 pub async fn wait(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -25,7 +25,7 @@ pub async fn wait(
         "removed" => Condition::Removed,
         other => return Err(Error::invalid(format!("invalid condition: \"{other}\""))),
     };
-    // From now on, whenever the client reads the answer.
+    // Register the wait now, regardless of when the client reads the body.
     let exit = api.engine().wait_for(&find(&api, &id)?.id, condition)?;
     let body = stream::once(async move {
         let status = exit.await;

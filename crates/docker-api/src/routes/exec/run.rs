@@ -1,4 +1,4 @@
-//! Starts a command, and passes its streams on.
+//! Starts exec processes and forwards their streams.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::execs::Exec;
 use crate::hijack::UpgradeRequest;
 use crate::logs::LogFormat;
 
-/// Bytes of input that are passed on at once.
+/// Size of the stdin buffer in bytes.
 const STDIN_BUFFER_SIZE: usize = 16 << 10;
-/// Exit code of a command that could not be started, whatever the reason, as clients of Docker know it.
+/// Exit code that Docker clients expect when a command fails to start for any reason.
 const EXIT_START_FAILED: i32 = 126;
-/// Exit code of a command whose client has gone: that of a process that a closed terminal ends.
+/// Exit code when the client disconnects, as if the process was terminated by SIGHUP.
 const EXIT_SIGHUP: i32 = 129;
 
 async fn open_session(
@@ -49,7 +49,7 @@ async fn open_session(
     result
 }
 
-/// Starts the command, and waits for its end in the background.
+/// Starts the command and waits for it to exit in the background.
 pub async fn start_detached(api: &Api, exec: Arc<Exec>, size: TerminalSize) -> Result<()> {
     exec.start()?;
     let (session, _) = open_session(api, &exec, size, true).await?;
@@ -57,7 +57,7 @@ pub async fn start_detached(api: &Api, exec: Arc<Exec>, size: TerminalSize) -> R
     Ok(())
 }
 
-/// Notes the exit code of a command that nobody listens to.
+/// Waits for a detached command and records its exit code.
 async fn wait_for_exit(mut session: Session, exec: Arc<Exec>) {
     let code = loop {
         match session.next().await {
@@ -69,7 +69,7 @@ async fn wait_for_exit(mut session: Session, exec: Arc<Exec>) {
     exec.finish(code);
 }
 
-/// Starts the command, and answers with its streams. Clients that ask for no upgrade get its output alone.
+/// Starts the command and attaches to its streams. Without a connection upgrade, the client receives only the output.
 pub async fn start_attached(
     api: &Api,
     exec: Arc<Exec>,
@@ -87,7 +87,7 @@ pub async fn start_attached(
         return Ok(framing.response_with_body(api.stream(frames)));
     };
     let (api, mut guard) = (api.clone(), StartedExec(Some(exec)));
-    // Docker's Python library loses what comes together with the answer's head: the command starts after it.
+    // The Docker SDK for Python drops data that arrives with the response headers, so start the command after sending them.
     Ok(upgrade.accept(framing.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
         match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
@@ -99,7 +99,7 @@ pub async fn start_attached(
     }))
 }
 
-/// Starts the command, and answers with its streams if it runs.
+/// Starts the command and upgrades the connection only if the start succeeds.
 pub async fn start_then_attach(
     api: &Api,
     exec: Arc<Exec>,
@@ -120,7 +120,7 @@ fn has_attached_streams(exec: &Exec) -> bool {
     exec.config.stdout || exec.config.stderr || exec.config.stdin
 }
 
-/// A command that was begun for a client whose connection is not ready yet. Without one it has ended.
+/// Guard for a started exec that is waiting for the connection upgrade. Marks the exec as exited if the upgrade never completes.
 struct StartedExec(Option<Arc<Exec>>);
 
 impl Drop for StartedExec {
@@ -131,7 +131,7 @@ impl Drop for StartedExec {
     }
 }
 
-/// Says on the stream why there is none: clients show what comes there, and of another answer only its status.
+/// Writes a start error to the stream, because clients print the stream but show only the status of an error response.
 async fn send_error(mut client: TokioIo<Upgraded>, framing: LogFormat, error: &EngineError) {
     let mut frame = Vec::new();
     framing.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
@@ -139,7 +139,7 @@ async fn send_error(mut client: TokioIo<Upgraded>, framing: LogFormat, error: &E
     let _ = client.shutdown().await;
 }
 
-/// What a command writes, as frames.
+/// Framed output of an exec process.
 struct Output {
     session: Session,
     exec: Arc<Exec>,
@@ -147,7 +147,7 @@ struct Output {
 }
 
 impl Output {
-    /// The next frame. `None` after the end, when the exit code is known to whoever asks.
+    /// Returns the next frame, or `None` after the process has exited and its exit code is recorded.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             let (stream, bytes) = match self.session.next().await {
@@ -175,7 +175,7 @@ impl Output {
     }
 }
 
-/// Passes everything on until the command has ended, or its client has gone or left it.
+/// Forwards the streams until the command exits or the client disconnects or detaches.
 async fn forward_streams(client: TokioIo<Upgraded>, mut output: Output, input: SessionInput) {
     let (reader, mut writer) = split(client);
     let (detached, disconnected) = (CancellationToken::new(), CancellationToken::new());
@@ -206,8 +206,8 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: Output, input: S
     let _ = writer.shutdown().await;
 }
 
-/// Passes on what the client sends. Its end is only that of the input: clients without one send it at once. A client whose
-/// connection breaks off, then or later, is `gone`.
+/// Forwards the client's input. EOF closes only stdin, because clients without input send EOF immediately. A read error,
+/// before or after EOF, cancels `disconnected`.
 async fn forward_input(
     mut reader: ReadHalf<TokioIo<Upgraded>>,
     input: SessionInput,
@@ -223,7 +223,7 @@ async fn forward_input(
                     input.close();
                     continue;
                 }
-                // Most connections do not tell more.
+                // Most connections report no further events after EOF.
                 None => return,
             },
             Ok(count) => &buffer[..count],

@@ -1,4 +1,4 @@
-//! `POST /images/create` with a body: the archive of a root file system becomes an image.
+//! `POST /images/create` with a body: imports a root filesystem archive as an image.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -10,14 +10,14 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// What Docker says of an image that does not come with a message.
+/// Docker's default comment for an imported image.
 const DEFAULT_COMMENT: &str = "Imported from -";
 
 pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
     let (new_image, images) = (parse_options(query), api.engine().images().clone());
     let task_api = api.clone();
     json_progress::respond(api, |lines| async move {
-        // Also if it is refused, the body is read first: most clients look for an answer only then.
+        // Read the body even if the options are invalid: most clients read the response only after the upload.
         let import =
             async |archive| Ok::<_, Error>(images.import_stream(archive, new_image?).await?);
         let image = upload::receive(body, |_| (), import).await?;

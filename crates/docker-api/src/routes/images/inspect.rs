@@ -1,4 +1,4 @@
-//! An image in full, and the steps by which it was made.
+//! Image inspect and history responses.
 
 use serde_json::{Value, json};
 use swarm_docker_types::ObjectBuilder;
@@ -34,7 +34,7 @@ pub fn inspect_response(image: &Image, origin: Origin) -> Value {
         .set("Comment", origin.comment)
         .set("Created", image.created.as_deref().unwrap_or("0001-01-01T00:00:00Z"))
         .opt("Container", origin.container)
-        // Docker leaves it out by now, and docker-compose 1 cannot replace a container without it.
+        // Docker now omits this field, but docker-compose v1 needs it to recreate a container.
         .set(
             "ContainerConfig",
             Some(origin.container_config)
@@ -54,7 +54,7 @@ pub fn inspect_response(image: &Image, origin: Origin) -> Value {
         .build()
 }
 
-/// A health check as containers and images have it.
+/// Serializes the health check of a container or image.
 pub fn healthcheck(check: &Healthcheck) -> Value {
     let nanos = |time: Option<std::time::Duration>| {
         time.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
@@ -69,11 +69,11 @@ pub fn healthcheck(check: &Healthcheck) -> Value {
         .build()
 }
 
-/// The steps by which it was made, the newest first.
+/// Returns the image's build history, newest first.
 pub fn history(image: &Image) -> Value {
     let mut layers = image.layers.iter();
     let mut entries: Vec<Value> = Vec::new();
-    // An image that was imported does not say how it was made: each layer is a step.
+    // An imported image has no history, so report one entry per layer.
     let placeholders = vec![History::default(); image.layers.len()];
     let steps = if image.history.is_empty() { &placeholders } else { &image.history };
     for step in steps {

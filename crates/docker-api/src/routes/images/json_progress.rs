@@ -1,5 +1,5 @@
-//! What takes a while tells how it goes on: an answer of JSON objects, one on each line. What fails before the first line has a
-//! status of its own. What fails later is the last line.
+//! Streams the progress of long-running operations as newline-delimited JSON. An error before the first line sets the
+//! HTTP status; a later error is sent as the last line.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::api::Api;
 use crate::audit::StreamStatus;
 use crate::error::{Error, Result};
 
-/// Lines that wait for a slow client. It misses further ones about progress, and no others.
+/// Number of lines buffered for a slow client. When the queue is full, only progress lines are dropped.
 const QUEUE_SIZE: usize = 1024;
-/// Time between two lines about how far the same part is.
+/// Minimum interval between progress updates for the same ID.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// Letters of a bar.
+/// Width of the progress bar in characters.
 const BAR_WIDTH: u64 = 50;
 
 enum Message {
@@ -33,34 +33,34 @@ enum Message {
     Failed(Error),
 }
 
-/// Where the work tells how it goes on. Clones are the same answer.
+/// Writer for progress messages. Clones write to the same response.
 #[derive(Clone)]
 pub struct ProgressWriter {
     sender: mpsc::Sender<Message>,
-    /// When it was last told how far each part is.
+    /// Time of the last progress update for each ID.
     last_update: Arc<Mutex<HashMap<String, Instant>>>,
     status: StreamStatus,
 }
 
 impl ProgressWriter {
-    /// Sends the last line of a failed operation, whose response still has the status 200. `status` goes to the audit log.
+    /// Sends the last line of a failed operation. The response status remains 200; `status` is recorded in the audit log.
     pub async fn fail(&self, status: StatusCode, line: Value) {
         self.status.set(status);
         self.send(line).await;
     }
 
-    /// Tells something that the client must get.
+    /// Sends a line, waiting for queue capacity so that the line is never dropped.
     pub async fn send(&self, line: Value) {
-        // Fails only if the client has gone, and then the work ends too.
+        // Fails only if the client has disconnected, which also aborts the operation.
         let _ = self.sender.send(Message::Line(encode_line(&line))).await;
     }
 
-    /// Tells where a part of the work is, without waiting for the client.
+    /// Reports the status of `id` without blocking.
     pub fn report_status(&self, id: &str, status: &str) {
         self.try_send(&json!({ "status": status, "progressDetail": {}, "id": id }));
     }
 
-    /// Tells how far a part of the work is, but not too often. A `total` of 0 is not known.
+    /// Reports the progress of `id`, with rate limiting. A `total` of 0 means unknown.
     pub fn report_progress(&self, id: &str, status: &str, current: u64, total: u64) {
         let now = Instant::now();
         let mut last_update = self.last_update.lock();
@@ -88,7 +88,7 @@ fn encode_line(line: &Value) -> Bytes {
     format!("{line}\r\n").into()
 }
 
-/// `[=====>     ]  1.5MB/3MB`
+/// Formats a progress bar, such as `[=====>     ]  1.5MB/3MB`.
 fn format_bar(current: u64, total: u64) -> String {
     if total == 0 {
         return format_decimal(current);
@@ -98,12 +98,13 @@ fn format_bar(current: u64, total: u64) -> String {
     format!("[{filled}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
 }
 
-/// The line that tells of a failure.
+/// Returns the JSON line for an error.
 pub fn error_line(error: &Error) -> Value {
     json!({ "errorDetail": { "message": error.message }, "error": error.message })
 }
 
-/// Answers with what `work` tells. The work ends with the answer, also if the client goes away.
+/// Runs `operation` and streams its progress as the response. The operation is aborted when the response is dropped, for
+/// example if the client disconnects.
 pub async fn respond<F>(api: &Api, operation: impl FnOnce(ProgressWriter) -> F) -> Result<Response>
 where
     F: Future<Output = Result<()>> + Send + 'static,

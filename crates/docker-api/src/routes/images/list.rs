@@ -34,7 +34,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     images.retain(|image| matches_filters(image, &filters));
     let references = compile(filters.limited("reference")?);
     if !references.is_empty() {
-        // Those names alone are shown that are asked for.
+        // Show only the names that match the filter.
         for image in &mut images {
             image.repo_tags.retain(|name| matches_reference(name, &references));
             image.repo_digests.retain(|name| matches_reference(name, &references));
@@ -44,12 +44,12 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     Ok(Json(images.iter().map(summary).collect()))
 }
 
-/// Pairs each value with its glob, if it is a valid one.
+/// Pairs each value with its compiled glob, or `None` if the glob is invalid.
 fn compile(values: &[String]) -> Vec<(&str, Option<Glob>)> {
     values.iter().map(|value| (value.as_str(), Glob::parse_path_pattern(value).ok())).collect()
 }
 
-/// Whether a name of an image is one of those, or fits one of those patterns, with its tag or digest or without.
+/// Returns whether an image name, with or without its tag or digest, equals a value or matches its glob.
 fn matches_reference(name: &str, references: &[(&str, Option<Glob>)]) -> bool {
     references.iter().any(|(value, pattern)| {
         let matches =
@@ -67,12 +67,12 @@ fn matches_filters(image: &ImageSummary, filters: &Filters) -> bool {
         && filters.match_any("dangling", |value| is_true(value) == image.repo_tags.is_empty())
 }
 
-/// Nanoseconds since 1970 of a time in RFC 3339.
+/// Parses an RFC 3339 timestamp into nanoseconds since the Unix epoch.
 pub fn created_nanos(created: Option<&str>) -> i64 {
     created.and_then(swarm_docker_types::time::parse).map_or(0, |time| to_nanos(&time))
 }
 
-/// Seconds since 1970 of a time in RFC 3339.
+/// Parses an RFC 3339 timestamp into seconds since the Unix epoch.
 pub fn unix_seconds(created: Option<&str>) -> i64 {
     created.and_then(swarm_docker_types::time::parse).map_or(0, |time| time.seconds)
 }

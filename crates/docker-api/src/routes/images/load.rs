@@ -1,4 +1,4 @@
-//! `POST /images/load`: the images of an archive.
+//! `POST /images/load`: loads images from an archive.
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -12,7 +12,7 @@ use crate::audit::Audit;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// The answer has the status 200 in any case: clients look for failures in its lines. The extension `untagged=1` ignores the
+/// Always responds with 200, because clients check the stream for errors. The extension `untagged=1` ignores the image
 /// names in the archive.
 pub async fn load(
     State(api): State<Api>,
@@ -46,7 +46,7 @@ pub async fn load(
     .await
 }
 
-/// Clients find the images by these words.
+/// Reports the loaded images. Clients parse these messages.
 async fn report_loaded(lines: &ProgressWriter, loaded: Vec<LoadedImage>) {
     for image in loaded {
         let text = match image.reference {

@@ -1,4 +1,4 @@
-//! `POST /images/create` with a name: the image comes from its registry.
+//! `POST /images/create` with `fromImage`: pulls an image from its registry.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::routes::events::strip_tag;
 
-/// Letters of a digest that people are shown.
+/// Length of a truncated digest.
 const SHORT_DIGEST_LEN: usize = 12;
 
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
@@ -48,7 +48,8 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
     .await
 }
 
-/// The digest that the name stands for. An image may have been pulled by others before.
+/// Returns the digest that `reference` resolved to. Prefers a new digest, because the image may have been pulled by
+/// other digests before.
 fn pulled_digest<'i>(
     image: &'i Image,
     previous: Option<&Image>,
@@ -61,11 +62,11 @@ fn pulled_digest<'i>(
     pairs.find(|(name, _)| *name == reference.familiar_name()).map(|(_, digest)| digest)
 }
 
-/// Tells of a pull in Docker's words.
+/// Reports pull progress in Docker's format.
 struct PullReporter {
     lines: ProgressWriter,
     reference: Reference,
-    /// Layers that the client knows of.
+    /// Layers that have been reported to the client. `None` before the first event.
     reported_layers: Mutex<Option<BTreeSet<String>>>,
 }
 
@@ -73,7 +74,7 @@ impl PullReporter {
     fn report(&self, step: &PullProgress) {
         let id = short_digest(&step.digest);
         let mut reported_layers = self.reported_layers.lock();
-        // The registry has the image, or there would be no step.
+        // The first event confirms that the registry has the image.
         let layers = reported_layers.get_or_insert_with(|| {
             let Reference { repository, tag, digest, .. } = &self.reference;
             let version = tag.as_ref().or(digest.as_ref()).map_or("", String::as_str);
@@ -82,7 +83,7 @@ impl PullReporter {
         });
         match step.step {
             PullStep::Exists => return self.lines.report_status(id, "Already exists"),
-            // The client was told so.
+            // The layer was already reported as existing.
             PullStep::Unpacking if !layers.contains(id) => return,
             _ if layers.insert(id.to_owned()) => self.lines.report_status(id, "Pulling fs layer"),
             _ => {}
@@ -104,7 +105,7 @@ impl PullReporter {
     }
 }
 
-/// The part of a digest by which people know a layer.
+/// Truncates a layer digest for display.
 pub fn short_digest(digest: &str) -> &str {
     let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
     hex.get(..SHORT_DIGEST_LEN).unwrap_or(hex)

@@ -1,4 +1,4 @@
-//! `POST /images/NAME/push`: the image goes to the registry that its name says.
+//! `POST /images/NAME/push`: pushes an image to the registry in its name.
 
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -47,7 +47,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
     .await
 }
 
-/// The name itself if it has a tag, or else all that differ from it by their tags alone.
+/// Returns the local tags to push: `name` if it includes a tag, otherwise all tags of the repository.
 async fn tags_to_push(api: &Api, name: &str, reference: &Reference) -> Result<Vec<String>> {
     let has_tag = strip_tag(name) != name;
     let is_selected = |tag: &String| match has_tag {

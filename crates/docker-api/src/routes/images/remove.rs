@@ -16,7 +16,7 @@ use crate::audit::Audit;
 use crate::error::Result;
 use crate::query::{BOOL_VALUES, Query, is_true};
 
-/// Ids of the images that containers use.
+/// Returns the IDs of the images that containers use.
 fn used_images(api: &Api) -> HashSet<String> {
     api.engine().list().into_iter().map(|container| container.image_id).collect()
 }
@@ -28,7 +28,7 @@ fn to_json(removed: &Removed) -> Value {
     }
 }
 
-/// Tells of each name that the image has lost, and of its end.
+/// Emits `untag` and `delete` events for a removed image.
 fn emit_removal_events(api: &Api, id: &str, removed: &[Removed]) {
     for step in removed {
         match step {
@@ -38,7 +38,7 @@ fn emit_removal_events(api: &Api, id: &str, removed: &[Removed]) {
     }
 }
 
-/// Every image has all of its layers, so none has parents that `noprune` could keep.
+/// Removes an image. `noprune` has no effect, because images are self-contained and have no parent images.
 pub async fn remove(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -51,7 +51,7 @@ pub async fn remove(
     Ok(Json(removed.iter().map(to_json).collect()))
 }
 
-/// Removes images without names, or all that no container uses.
+/// Removes dangling images or, with `dangling=false`, all unused images.
 pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["dangling", "label", "label!", "until"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
@@ -75,7 +75,7 @@ pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result
                 removed.extend(steps.iter().map(to_json));
                 names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
             }
-            // Somebody else has removed it.
+            // Removed concurrently.
             Err(ImageError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -86,11 +86,11 @@ pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result
     Ok(Json(json!({ "ImagesDeleted": removed, "SpaceReclaimed": reclaimed })))
 }
 
-/// Bytes of all layers.
+/// Returns the total size of all layers in bytes.
 async fn total_layer_size(api: &Api) -> Result<u64> {
     let mut layers = HashMap::new();
     for image in api.engine().images().list().await? {
-        // One that was removed meanwhile takes nothing any more.
+        // Skip images that were removed concurrently.
         if let Ok(image) = api.engine().images().get(&image.digest).await {
             layers.extend(image.layers.into_iter().map(|layer| (layer.digest, layer.size)));
         }

@@ -1,4 +1,4 @@
-//! `GET /images/get` and `/images/NAME/get`: images as an archive.
+//! `GET /images/get` and `/images/NAME/get`: exports images as a tar archive.
 
 use std::io::{self, Write};
 
@@ -15,9 +15,9 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Bytes that are sent at a time.
+/// Size of a response chunk in bytes.
 const CHUNK_SIZE: usize = 128 << 10;
-/// Pieces that wait for a slow client.
+/// Number of chunks buffered for a slow client.
 const QUEUE_SIZE: usize = 8;
 
 pub async fn save_many(State(api): State<Api>, query: Query) -> Result<Response> {
@@ -25,10 +25,11 @@ pub async fn save_many(State(api): State<Api>, query: Query) -> Result<Response>
     save(&api, query.get_all("names").into_iter().map(str::to_owned).collect()).await
 }
 
-/// The archive of the images with these names. A failure breaks the answer off, so that nobody takes a part for the whole.
+/// Streams an archive of the named images. An error aborts the response, so that clients do not mistake a partial
+/// archive for a complete one.
 pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
     if names.is_empty() {
-        return Err(Error::invalid("names must say which images to save"));
+        return Err(Error::invalid("at least one image name is required in names"));
     }
     for name in &names {
         let image = find(api, name).await?;
@@ -41,11 +42,11 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
         let last = match images.save(&names, writer).await {
             Ok(writer) => Ok(writer.buffer.freeze()),
             Err(error) => {
-                tracing::info!(?names, %error, "could not send images");
+                tracing::info!(?names, %error, "failed to export images");
                 Err(io::Error::other(error))
             }
         };
-        // Fails if the client has gone.
+        // Fails if the client has disconnected.
         let _ = sender.send(last).await;
     });
     let chunks = stream::unfold(chunks, |mut chunks| async move {
@@ -54,7 +55,7 @@ pub async fn save(api: &Api, names: Vec<String>) -> Result<Response> {
     Ok(([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(chunks)).into_response())
 }
 
-/// Sends what is written in large pieces.
+/// Writer that buffers data and sends it in large chunks.
 struct ChunkWriter {
     sender: Sender<io::Result<Bytes>>,
     buffer: BytesMut,
@@ -71,7 +72,7 @@ impl Write for ChunkWriter {
         Ok(bytes.len())
     }
 
-    /// What waits is sent with the next piece, or as the last one.
+    /// No-op. Buffered data is sent with the next or the final chunk.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Archives that clients send as the body of a request.
+//! Streams archives that clients upload in the request body.
 
 use std::io;
 use std::pin::Pin;
@@ -8,13 +8,13 @@ use futures::{Stream, StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
-/// Pieces that wait for the disk.
+/// Number of chunks buffered for the consumer.
 const QUEUE_SIZE: usize = 16;
 
-/// The content of a body. It ends with an error if the client has not sent all of it.
+/// Reader for a request body. Returns an error if the upload is truncated.
 pub type Archive = StreamReader<Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>, Bytes>;
 
-/// Gives the body's content to `take`. `heard` is told how many bytes have come.
+/// Streams the body to `consumer`, and calls `on_progress` with the number of bytes received so far.
 pub async fn receive<F: Future>(
     body: Body,
     on_progress: impl Fn(u64),
@@ -26,7 +26,7 @@ pub async fn receive<F: Future>(
         match chunks.recv().await {
             Some(Some(chunk)) => Some((Ok(chunk), Some(chunks))),
             Some(None) => None,
-            None => Some((Err(io::Error::other("the client has not sent all of it")), None)),
+            None => Some((Err(io::Error::other("incomplete upload from client")), None)),
         }
     });
     let send = async move {
@@ -35,7 +35,7 @@ pub async fn receive<F: Future>(
             let Ok(chunk) = chunk else { return };
             count += chunk.len() as u64;
             on_progress(count);
-            // What nobody wants any more is read all the same: most clients read no answer before they have sent everything.
+            // Keep reading after the consumer has finished: most clients read the response only after the upload.
             let _ = sender.send(Some(chunk)).await;
         }
         let _ = sender.send(None).await;
@@ -67,7 +67,7 @@ mod tests {
     async fn truncated_upload_returns_error() {
         assert_eq!(read(vec![Ok("ab"), Ok("c")]).await.unwrap(), "abc");
         let error = read(vec![Ok("ab"), Err(io::Error::other("gone"))]).await.unwrap_err();
-        assert_eq!(error.to_string(), "the client has not sent all of it");
+        assert_eq!(error.to_string(), "incomplete upload from client");
     }
 
     #[tokio::test]

@@ -1,4 +1,5 @@
-//! Containers join further networks and leave them: those of tasks while they run, others at any time.
+//! Connects containers to networks and disconnects them. Task containers must be running; standalone containers can be
+//! in any state.
 
 use std::time::Duration;
 
@@ -20,12 +21,13 @@ use crate::events::network_event;
 use crate::fields::Fields;
 use crate::routes::containers::find;
 
-/// A node takes milliseconds, or as long as it waits for a network that does not come up.
+/// Timeout for the node to apply a change. This usually takes milliseconds, unless the node is waiting for a network
+/// that fails to start.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
-/// Between two looks at the task.
+/// Interval for polling the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The body of `/networks/{id}/connect`. A worker may not have heard of the network that `reference` means.
+/// Handles `/networks/{id}/connect`. `network` is the lookup result for `reference`, which may be unknown to a worker.
 pub async fn connect(
     api: &Api,
     audit: &Audit,
@@ -50,7 +52,7 @@ pub async fn connect(
     }
     let task = resolve_task(api, &container)?;
     let aliases = config.strings("Aliases")?;
-    // The cluster gives addresses out, and a task knows all services of its networks by name.
+    // The cluster allocates addresses, and tasks already resolve all services on their networks by name.
     let unsupported = ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"];
     unsupported.iter().try_for_each(|key| config.reject_if_set(key))?;
     let request = ConnectTaskRequest { network: network.id.clone(), task, aliases };
@@ -62,7 +64,7 @@ pub async fn connect(
     wait_for_task(api, response.task.unwrap_or_default(), is_connected).await
 }
 
-/// The body of `/networks/{id}/disconnect`.
+/// Handles `/networks/{id}/disconnect`.
 pub async fn disconnect(
     api: &Api,
     audit: &Audit,
@@ -97,7 +99,7 @@ fn audited_name(api: &Api, container: &str, reference: &str, network: &Result<Ne
     format!("container {container}, network {network}")
 }
 
-/// Id and name of a network, as far as they are known here.
+/// Returns the network's ID and name, or `reference` for both if the lookup failed.
 fn network_identity(reference: &str, network: &Result<Network>) -> [String; 2] {
     match network {
         Ok(network) => [network.id.clone(), network.name().to_owned()],
@@ -105,24 +107,24 @@ fn network_identity(reference: &str, network: &Result<Network>) -> [String; 2] {
     }
 }
 
-/// One that does not run joins its networks when it starts.
+/// Emits a network event if the container is running. A stopped container joins its networks when it starts.
 fn emit_event(api: &Api, action: &str, [id, name]: &[String; 2], container: &str) {
     if api.engine().inspect(container).is_ok_and(|state| state.phase == Phase::Running) {
         api.events().emit(network_event(action, id, name, container));
     }
 }
 
-/// The id of the container, if it is one of this node that belongs to no task.
+/// Returns the container's ID if it is a standalone container on this node.
 fn standalone_id(api: &Api, container: &str) -> Result<Option<String>> {
     if container.is_empty() {
-        return Err(Error::invalid("Container is missing"));
+        return Err(Error::invalid("Container is required"));
     }
     let state = api.engine().inspect(container.trim_start_matches('/')).ok();
     Ok(state.filter(|state| state.owner() == Owner::User).map(|state| state.id))
 }
 
-/// A network for a container of a user: the id of one of this node, or the name of one of the cluster. The managers say whether
-/// there is one, and whether such containers may join it.
+/// Resolves a network for a standalone container to a local network ID or a swarm-scoped network name. The managers
+/// later validate that the network exists and is attachable.
 fn resolve_network(api: &Api, reference: &str, network: Result<Network>) -> Result<String> {
     match network {
         Ok(network) if network.scope() == "local" => Ok(api.containers().network(&network.id)?.id),
@@ -132,7 +134,8 @@ fn resolve_network(api: &Api, reference: &str, network: Result<Network>) -> Resu
     }
 }
 
-/// The task of a container of this node; any other reference may be the name of a task on another one.
+/// Returns the task ID of a local container. Any other reference is returned unchanged, because it may name a task on
+/// another node.
 fn resolve_task(api: &Api, container: &str) -> Result<String> {
     let container = container.strip_prefix('/').unwrap_or(container);
     let matches = |state: &swarm_engine::ContainerState| {
@@ -143,7 +146,7 @@ fn resolve_task(api: &Api, container: &str) -> Result<String> {
     Ok(task.unwrap_or_else(|| container.to_owned()))
 }
 
-/// Waits until the task is as `done` wants it.
+/// Polls the task until `condition` holds.
 async fn wait_for_task(api: &Api, task: Task, condition: impl Fn(&Task) -> bool) -> Result<()> {
     let deadline = Instant::now() + APPLY_TIMEOUT;
     loop {
@@ -154,13 +157,15 @@ async fn wait_for_task(api: &Api, task: Task, condition: impl Fn(&Task) -> bool)
         }
         let reason = current.status.as_ref().map_or("", |status| &status.message);
         if current.is_terminal() {
-            let message = format!("task {} has ended: {reason}", current.slot_name());
+            let message = format!("task {} has terminated: {reason}", current.slot_name());
             return Err(Error::new(StatusCode::CONFLICT, message));
         }
         if Instant::now() > deadline {
             let name = current.slot_name();
-            let message =
-                format!("task {name}: its node has not done it yet, and goes on: {reason}");
+            let message = format!(
+                "task {name}: timed out waiting for its node; the change is still in progress: \
+                 {reason}"
+            );
             return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, message));
         }
         sleep(POLL_INTERVAL).await;

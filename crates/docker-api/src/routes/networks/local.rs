@@ -1,4 +1,4 @@
-//! The networks of this node alone: those that its users have made, and those that every node has.
+//! Node-local networks, both user-defined and predefined.
 
 use std::net::IpAddr;
 
@@ -12,17 +12,17 @@ use super::predefined;
 use crate::api::Api;
 use crate::routes::containers::mac_from_ip;
 
-/// All of them.
+/// Returns all local networks.
 pub fn all(api: &Api) -> Vec<Network> {
     let existing = api.containers().networks();
     let mut networks: Vec<Network> = predefined::all();
-    // The default network is made when it is needed first.
+    // The default bridge is created on first use, and then replaces its placeholder.
     networks.retain(|builtin| !existing.iter().any(|local| local.name == builtin.name()));
     networks.extend(existing.iter().map(to_api_network));
     networks
 }
 
-/// The one that is meant, by its name, its id, or how that begins.
+/// Looks up a local network by name, ID or ID prefix.
 pub fn find(api: &Api, reference: &str) -> Option<Network> {
     let existing = api.containers().network(reference).ok();
     existing.as_ref().map(to_api_network).or_else(|| predefined::find(reference))
@@ -59,7 +59,7 @@ fn to_api_network(local: &LocalNetwork) -> Network {
     }
 }
 
-/// `Containers` of a network: those of users that are in it now, by their ids.
+/// Returns the network's `Containers` entries for the attached standalone containers, keyed by ID.
 pub fn members(api: &Api, network: &Network) -> Map<String, Value> {
     let (subnets, subnet6) = (network.subnets(), network.ipv6_subnet());
     let mut members = Map::new();

@@ -1,24 +1,24 @@
-//! The networks that every node has by itself: `bridge`, `host` and `none`. No manager keeps an object of them. Docker shows them
-//! twice: as networks of the node, and to whoever makes a service as networks of the swarm.
+//! The predefined networks of every node: `bridge`, `host` and `none`. They are not in the cluster store. Docker
+//! presents them in both local scope and, for service creation, swarm scope.
 
 use serde_json::{Value, json};
 use swarm_api::name::{NODE_NETWORKS, is_node_network};
 use swarm_api::{Annotations, Network, NetworkSpec};
 use swarm_docker_types::network::network as to_json;
 
-/// All of them, as networks of this node.
+/// Returns all predefined networks in local scope.
 pub fn all() -> Vec<Network> {
     NODE_NETWORKS.map(network).into()
 }
 
-/// The one of that name, or whose id begins so.
+/// Looks up a predefined network by name or ID prefix.
 pub fn find(reference: &str) -> Option<Network> {
     let by_name = is_node_network(reference).then(|| network(reference));
     let has_prefix = |network: &Network| !reference.is_empty() && network.id.starts_with(reference);
     by_name.or_else(|| all().into_iter().find(has_prefix))
 }
 
-/// As services name it.
+/// Returns the swarm-scoped representation, which services refer to.
 pub fn swarm_scoped(name: &str) -> Value {
     let mut network = to_json(&network(name));
     network["Id"] = name.into();
@@ -32,7 +32,7 @@ pub fn swarm_scoped(name: &str) -> Value {
 
 fn network(name: &str) -> Network {
     let annotations = Annotations { name: name.to_owned(), ..Annotations::default() };
-    // Docker's name for having none.
+    // Docker's driver name for the `none` network.
     let driver = if name == "none" { "null" } else { name };
     let spec = NetworkSpec {
         annotations: Some(annotations),
@@ -42,7 +42,7 @@ fn network(name: &str) -> Network {
     Network { id: id(name), spec: Some(spec), ..Network::default() }
 }
 
-/// 64 hexadecimal digits, as Docker's local networks have: the name's bytes, and zeros.
+/// Returns a 64-digit hex ID, as Docker uses for local networks: the name's bytes padded with zeros.
 fn id(name: &str) -> String {
     let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
     format!("{digits:0<64}")

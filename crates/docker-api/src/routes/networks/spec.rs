@@ -1,4 +1,4 @@
-//! A network as clients ask for it. It belongs to this node unless its driver or its scope says otherwise.
+//! Parses network create requests. A network is node-local unless its driver or scope selects swarm scope.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,15 +14,15 @@ use swarm_standalone::network::NetworkOptions as LocalConfig;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-/// Whose the new network is to be.
+/// A network create request, by scope.
 #[derive(Debug)]
 pub enum NetworkCreate {
     Swarm(NetworkSpec),
-    /// Of this node, for containers that belong to no task.
+    /// A node-local network for standalone containers.
     Local(LocalConfig),
 }
 
-/// The body of `/networks/create`.
+/// Parses the body of `/networks/create`.
 pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
     let annotations = body.annotations()?;
     let forbidden = |message: String| Err(Error::new(StatusCode::FORBIDDEN, message));
@@ -42,7 +42,7 @@ pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
         }
         ("bridge", "" | "local") => {}
         ("bridge" | "macvlan" | "ipvlan", _) => {
-            return Err(Error::unsupported(&format!("a {driver} network of this node alone")));
+            return Err(Error::unsupported(&format!("a node-local {driver} network")));
         }
         ("host" | "null", _) => {
             return forbidden(format!("only one instance of \"{driver}\" network is allowed"));
@@ -111,7 +111,7 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     Ok(local)
 }
 
-/// Options of Docker's bridge driver that say what is so anyway. Others would be promises that nobody keeps.
+/// Accepts only the bridge driver options that match the existing behavior, because any other value would be silently ignored.
 fn validate_options(options: &BTreeMap<String, String>) -> Result<()> {
     for (key, value) in options {
         let Some(name) = key.strip_prefix("com.docker.network.") else { continue };
@@ -130,7 +130,7 @@ fn validate_options(options: &BTreeMap<String, String>) -> Result<()> {
     Ok(())
 }
 
-/// Empty texts are not given.
+/// Parses an address or subnet. An empty string means unset.
 fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
     if text.is_empty() {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! The settings of a cluster as clients send them. Docker's clients send all that they got with what they change; others only
-//! what they want: what is left out, or zero, stays as it is.
+//! Parses cluster settings from requests. The Docker CLI sends the full spec, while other clients send only the changed
+//! fields. Omitted or zero values are left unchanged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use swarm_docker_types::cluster::{ELECTION_TICK, HEARTBEAT_TICK};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-/// What is to change.
+/// Requested changes to the cluster settings.
 #[derive(Debug, Default, PartialEq)]
 pub struct SettingsUpdate {
     name: String,
@@ -23,33 +23,33 @@ pub struct SettingsUpdate {
     node_cert_expiry: Option<Duration>,
     autolock: Option<bool>,
     force_rotate: Option<u64>,
-    /// Certificate and key, PEM, of the root that is to be; empty for one that the managers make.
+    /// PEM certificate and key of the new root CA. If empty, the managers generate them.
     pub signing_ca: SigningCa,
 }
 
-/// A root that the user brings.
+/// A user-provided root CA.
 #[derive(Default, PartialEq)]
 pub struct SigningCa {
     pub certificate_pem: String,
     pub key_pem: String,
 }
 
-/// Without the key.
+/// Omits the private key.
 impl std::fmt::Debug for SigningCa {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SigningRoot").finish_non_exhaustive()
+        f.debug_struct("SigningCa").finish_non_exhaustive()
     }
 }
 
 impl SigningCa {
-    /// Whether the user brings one.
+    /// Returns whether a certificate or key was provided.
     pub fn is_set(&self) -> bool {
         !self.certificate_pem.is_empty() || !self.key_pem.is_empty()
     }
 }
 
 impl SettingsUpdate {
-    /// What Docker calls `Spec`.
+    /// Parses Docker's swarm `Spec` object.
     pub fn parse(mut spec: Fields) -> Result<Self> {
         let mut raft = spec.object("Raft")?;
         raft.reject_if_set("KeepOldSnapshots")?;
@@ -57,7 +57,7 @@ impl SettingsUpdate {
         {
             if raft.number::<u64>(key)?.is_some_and(|ticks| ticks != 0 && ticks != supported) {
                 return Err(Error::unsupported(&format!(
-                    "another {} than {supported}",
+                    "{} other than {supported}",
                     raft.field_path(key)
                 )));
             }
@@ -88,18 +88,18 @@ impl SettingsUpdate {
         })
     }
 
-    /// Managers need the unlock key when they start.
+    /// Enables autolock, so that managers require the unlock key at startup.
     pub fn enable_autolock(&mut self) {
         self.autolock = Some(true);
     }
 
-    /// Whether the client wants the root replaced, which it does by raising a counter.
+    /// Returns whether the client requested a root CA rotation, by providing a CA or changing `ForceRotate`.
     pub fn rotates_root_ca(&self, spec: &ClusterSpec) -> bool {
         self.signing_ca.is_set()
             || self.force_rotate.is_some_and(|count| count != spec.force_rotate)
     }
 
-    /// Writes them into the cluster's settings.
+    /// Applies the changes to `spec`.
     pub fn apply(&self, spec: &mut ClusterSpec) {
         let annotations = spec.annotations.get_or_insert_with(Annotations::default);
         if !self.name.is_empty() {
@@ -183,7 +183,7 @@ mod tests {
     fn unsupported_setting_error_names_field() {
         for (spec, name) in [
             (json!({"Raft": {"KeepOldSnapshots": 2}}), "Raft.KeepOldSnapshots"),
-            (json!({"Raft": {"ElectionTick": 3}}), "another Raft.ElectionTick than 10"),
+            (json!({"Raft": {"ElectionTick": 3}}), "Raft.ElectionTick other than 10"),
             (json!({"CAConfig": {"ExternalCAs": [{"URL": "x"}]}}), "CAConfig.ExternalCAs"),
             (json!({"TaskDefaults": {"LogDriver": {"Name": "x"}}}), "TaskDefaults.LogDriver"),
         ] {

@@ -1,4 +1,4 @@
-//! `/system/df`: what images, containers and volumes take on this node's disk.
+//! `/system/df`: disk usage of images, containers and volumes on this node.
 
 use std::collections::HashMap;
 
@@ -12,14 +12,14 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::routes::{build, containers, images, volumes};
 
-/// What may be asked for alone.
+/// Valid values of the `type` parameter.
 const TYPES: &[&str] = &["build-cache", "container", "image", "volume"];
 
 pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let requested = query.get_all("type");
     if let Some(unknown) = requested.iter().find(|kind| !TYPES.contains(kind)) {
         let allowed = TYPES.join(", ");
-        return Err(Error::invalid(format!("invalid type '{unknown}': allowed are {allowed}")));
+        return Err(Error::invalid(format!("invalid type '{unknown}': expected one of {allowed}")));
     }
     let is_requested = |kind: &str| requested.is_empty() || requested.contains(&kind);
     let (mut size, mut images, mut containers, mut volumes) =
@@ -46,12 +46,12 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     })))
 }
 
-/// The size of all layers, and the images with what they share of it.
+/// Returns the total size of all layers and the list of images with their shared sizes.
 async fn image_usage(api: &Api) -> Result<(u64, Value)> {
     let containers = api.engine().list();
     let mut stored = Vec::new();
     for summary in api.engine().images().list().await? {
-        // One that was removed meanwhile takes nothing any more.
+        // Skip images that were removed concurrently.
         if let Ok(image) = api.engine().images().get(&summary.id).await {
             stored.push((summary, image));
         }
@@ -68,7 +68,7 @@ async fn image_usage(api: &Api) -> Result<(u64, Value)> {
     Ok((layers.values().map(|layer| layer.size).sum(), entries.collect()))
 }
 
-/// A layer, and how many images have it.
+/// Size and reference count of a layer.
 struct LayerUsage {
     size: u64,
     images: usize,
@@ -94,7 +94,7 @@ async fn volume_usage(api: &Api) -> Result<Value> {
     let mut entries = Vec::new();
     for volume in volumes::list_volumes(api).await? {
         let ref_count = api.engine().volumes().users(&volume.name).len();
-        // Docker says so of a size that it does not know.
+        // Docker reports an unknown size as -1.
         let size = api.engine().volumes().size(&volume.name).await.map_or(json!(-1), Value::from);
         let mut entry = swarm_docker_types::volume::volume(&volume);
         entry["UsageData"] = json!({ "Size": size, "RefCount": ref_count });

@@ -1,4 +1,4 @@
-//! `/info`: the host, the engine, and the node's part in the cluster.
+//! `/info`: information about the host, the engine and the node's cluster membership.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -21,12 +21,12 @@ use crate::api::{Api, SystemInfo};
 use crate::error::{Error, Result};
 use crate::version::server_version;
 
-/// Whoever asks for information waits no longer for managers without a leader; the answer says then that there is none.
+/// Timeout for fetching cluster information. On expiry, the response reports that there is no leader.
 const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What starts containers, and is their first process where they want one.
+/// Name of the runtime, which also serves as the init process for containers that request one.
 const RUNTIME: &str = "swarmd-shim";
-/// A cgroup below the one that containers have: what it could limit, they can.
+/// Placeholder path below the containers' parent cgroup, used to detect the available controllers.
 const PROBE_CGROUP: &str = "swarmd/any";
 
 pub async fn info(State(api): State<Api>) -> Result<Json<Value>> {
@@ -36,7 +36,7 @@ pub async fn info(State(api): State<Api>) -> Result<Json<Value>> {
     Ok(Json(Value::Object(info)))
 }
 
-/// Containers and images.
+/// Returns the container and image counts.
 async fn engine_info(api: &Api) -> Result<Map<String, Value>> {
     let containers = api.engine().list();
     let is_running = |phase: &Phase| matches!(phase, Phase::Running);
@@ -55,7 +55,7 @@ async fn engine_info(api: &Api) -> Result<Map<String, Value>> {
     })))
 }
 
-/// What does not depend on what runs.
+/// Returns host information that is independent of the workload.
 fn host_info(system: &SystemInfo) -> Map<String, Value> {
     let description = (system.describe)();
     let resources = description.resources.clone().unwrap_or_default();
@@ -86,7 +86,7 @@ fn host_info(system: &SystemInfo) -> Map<String, Value> {
     info
 }
 
-/// What of a container can be limited on this host.
+/// Reports the resource limits that this host supports.
 fn supported_limits() -> Map<String, Value> {
     let is_v2 = cgroup::is_unified();
     into_map(json!({
@@ -103,7 +103,7 @@ fn supported_limits() -> Map<String, Value> {
     }))
 }
 
-/// The same on every node.
+/// Returns the fields that are identical on all nodes.
 fn static_info() -> Map<String, Value> {
     let none = json!({ "ID": "" });
     let info = ObjectBuilder::default()
@@ -148,11 +148,11 @@ fn labels(description: &NodeDescription) -> Vec<String> {
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-/// Names by kind, in order.
+/// Returns sorted plugin names, grouped by type.
 fn plugins(description: &NodeDescription) -> Value {
     let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for plugin in description.engine.iter().flat_map(|engine| &engine.plugins) {
-        // Docker calls the driver of no network by another name than the network.
+        // Docker's driver for the `none` network is named `null`.
         let name = if plugin.name == "none" { "null" } else { &plugin.name };
         kinds.entry(&plugin.kind).or_default().push(name);
     }
@@ -166,7 +166,7 @@ fn plugins(description: &NodeDescription) -> Value {
     })
 }
 
-/// Registries by name, and networks whose registries need no TLS.
+/// Builds `RegistryConfig` from the insecure registry names and CIDRs.
 fn registries(insecure: &[String]) -> Value {
     let (networks, names): (Vec<&String>, Vec<&String>) =
         insecure.iter().partition(|registry| registry.contains('/'));
@@ -179,7 +179,7 @@ fn registries(insecure: &[String]) -> Value {
     json!({ "IndexConfigs": index, "InsecureRegistryCIDRs": networks, "Mirrors": [] })
 }
 
-/// The node's part in the cluster, and on managers the cluster itself.
+/// Returns the node's membership and, on managers, cluster information.
 async fn swarm_info(api: &Api) -> Value {
     let membership = membership(api).await;
     let managers = membership.remote_managers.iter();
@@ -207,7 +207,7 @@ async fn swarm_info(api: &Api) -> Value {
 
 fn no_leader(membership: &InfoResponse) -> String {
     match membership.error.as_str() {
-        "" => "the managers have no leader that answers".into(),
+        "" => "the swarm does not have a reachable leader".into(),
         error => error.to_owned(),
     }
 }
@@ -220,7 +220,7 @@ async fn cluster_info(api: &Api) -> Result<Map<String, Value>> {
     Ok(into_map(info.set("Cluster", swarm_docker_types::cluster::info(&stored)).build()))
 }
 
-/// `ADDRESS` of `ADDRESS:PORT`, without the brackets of IPv6.
+/// Returns the host part of `HOST:PORT`, without IPv6 brackets.
 fn strip_port(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')

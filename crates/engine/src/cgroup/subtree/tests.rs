@@ -1,13 +1,12 @@
-//! A hierarchy of plain files: what is written to `cgroup.procs` or `cgroup.subtree_control` stays
-//! there as it was written, and nobody is moved by it. Kernel behaviour is seen in the test machine.
+//! Tests against a fake hierarchy of regular files. Writes to `cgroup.procs` and `cgroup.subtree_control` are stored
+//! verbatim and move no processes. Real kernel behavior is tested on the test machine.
 
 use std::fs;
 use std::path::Path;
 
 use super::*;
 
-/// A hierarchy whose groups have these controllers; those in `groups` exist, with a process or
-/// none.
+/// Creates a fake hierarchy with the specified controllers. `groups` lists each cgroup and its processes.
 fn hierarchy(controllers: &str, groups: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let root = [("", "1\n2\n")];
@@ -32,7 +31,7 @@ fn read_file(root: &Path, file: &str) -> String {
 fn enables_controllers_down_to_parent() {
     let dir = hierarchy("cpu memory", &[("a", ""), ("a/b", "")]);
     prepare(dir.path(), "/system.slice/d.service", "/a/b").unwrap();
-    // The last word that was written.
+    // The file contains only the last write.
     for group in ["", "a", "a/b"] {
         assert_eq!(
             read_file(&dir.path().join(group), "cgroup.subtree_control"),
@@ -58,8 +57,8 @@ fn moves_daemon_into_leaf_cgroup() {
     let dir = hierarchy("memory", &[("own", "77\n"), ("own/containers", "")]);
     let err = prepare(dir.path(), "/own", "own/containers").unwrap_err();
     assert_eq!(read_file(dir.path(), "own/daemon/cgroup.procs"), "77");
-    // Files do not empty themselves as the kernel's do.
-    assert!(err.to_string().contains("keeps starting others"), "{err}");
+    // Unlike a real `cgroup.procs`, the fake file never becomes empty.
+    assert!(err.to_string().contains("new processes keep appearing"), "{err}");
 }
 
 #[test]
@@ -68,8 +67,8 @@ fn rejects_cgroup_with_foreign_processes() {
     let err = prepare(dir.path(), "/own", "taken/containers").unwrap_err();
     let group = dir.path().join("taken").display().to_string();
     let expected = format!(
-        "cgroup {group} has processes of its own, 78 for one, and cannot limit groups below it: \
-         choose another parent for containers"
+        "cannot enable controllers in cgroup {group} because it contains processes (78): choose \
+         a different parent cgroup for containers"
     );
     assert_eq!(err.to_string(), expected);
     assert!(!dir.path().join("taken/daemon").exists());

@@ -1,4 +1,4 @@
-//! Loads the images of a docker archive, whose `manifest.json` names the files of each image.
+//! Loads images from a Docker archive, in which `manifest.json` lists the files of each image.
 
 use std::collections::HashMap;
 
@@ -23,7 +23,7 @@ pub(super) struct ManifestEntry {
 }
 
 impl ManifestEntry {
-    /// The normalised tags.
+    /// Returns the normalized tags.
     pub(super) fn tags(&self) -> Result<Names> {
         let mut names = Names::default();
         for tag in self.repo_tags.iter().flatten() {
@@ -32,26 +32,26 @@ impl ManifestEntry {
         Ok(names)
     }
 
-    /// The file name of the configuration, which in archives with an OCI layout is its digest.
+    /// Returns the configuration's file name, which contains its digest in archives with an OCI layout.
     pub(super) fn config(&self) -> &str {
         &self.config
     }
 }
 
-/// Parses `manifest.json`, and checks the number of names before anything is done for each of them.
+/// Parses `manifest.json` and validates the number of images and tags before they are processed.
 pub(super) fn items(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
     let items: Vec<ManifestEntry> = contents.document("manifest.json")?;
     check_count("the number of images in the archive", items.len())?;
     let names: usize = items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
-    check_count("the number of names in the archive", names)?;
+    check_count("the number of tags in the archive", names)?;
     Ok(items)
 }
 
-/// Keeps the content of every image of the archive and makes their manifests.
+/// Stores the blobs of every image in the archive and generates their manifests.
 pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
     let items = items(contents)?;
     let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
-    // Images of one archive share files.
+    // Images in an archive can share files.
     let mut stored: HashMap<String, (String, u64)> = HashMap::new();
     let mut store = |name: &str| -> Result<(String, u64)> {
         let name = contents.resolve_links(name)?;
@@ -84,6 +84,6 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
 /// Stores a manifest and returns its digest.
 pub(in crate::image) fn store_manifest(inner: &Inner, manifest: &Manifest) -> Result<String> {
     let bytes = serde_json::to_vec(manifest)
-        .map_err(|e| ImageError::Invalid(format!("manifest cannot be written: {e}")))?;
+        .map_err(|e| ImageError::Invalid(format!("failed to serialize manifest: {e}")))?;
     Ok(inner.blobs.put_bytes(&bytes)?.0)
 }

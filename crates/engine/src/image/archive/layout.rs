@@ -1,7 +1,6 @@
-//! The `index.json` of OCI layouts, which newer docker archives have as well.
+//! Loads images from the `index.json` of an OCI layout, which newer Docker archives also contain.
 //!
-//! Manifests are kept as they are, so an image keeps the digest it has in its registry. Only called
-//! by the archive loader.
+//! Manifests are stored unchanged, so an image retains its registry digest. Used only by the archive loader.
 
 use std::collections::HashSet;
 
@@ -16,15 +15,15 @@ use crate::image::manifest::{Descriptor, Document, Index, Manifest, Platform};
 use crate::image::reference::Reference;
 use crate::image::{Inner, Names};
 
-/// An index may point to indexes that point to manifests, and no deeper.
+/// Maximum nesting depth: an index may reference indexes that reference manifests.
 const MAX_DEPTH: usize = 3;
-/// A whole image name, as BuildKit and containerd write it.
+/// Annotation with the full image name, written by BuildKit and containerd.
 const IMAGE_NAME: &str = "io.containerd.image.name";
-/// A tag or a whole name.
+/// Annotation with either a tag or a full image name.
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 
-/// Keeps the content of every image of the layout. Of one that is for several platforms, the image for this machine gets the
-/// names, and the others are kept with it if all of them are there.
+/// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned to the image for
+/// this platform, and the other platforms are stored too if all of them are present.
 pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
     let index: Index = contents.document("index.json")?;
     check_count("the number of images in the archive", index.manifests.len())?;
@@ -63,12 +62,12 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
             None => images.push((is_native, (digest, names))),
         }
     }
-    // If several have a name, it is that of the one for this machine.
+    // Sort the native image last so that it receives any tag shared with other images.
     images.sort_by_key(|(is_native, _)| *is_native);
     Ok(images.into_iter().map(|(_, image)| image).collect())
 }
 
-/// A manifest with its digest, and the index that led to it.
+/// A manifest digest, the manifest, and the index that referenced it.
 type Resolved = (String, Manifest, Option<(String, Index)>);
 
 struct Layout<'a> {
@@ -80,10 +79,11 @@ struct Layout<'a> {
 }
 
 impl Layout<'_> {
-    /// Follows indexes to the manifest for this machine, or else to the first one. Gives the first index too, with its digest.
+    /// Follows indexes to the manifest for this platform, falling back to the first image. Also returns the outermost
+    /// index and its digest.
     fn resolve(&mut self, entry: &Descriptor, depth: usize) -> Result<Resolved> {
         if depth > MAX_DEPTH {
-            return Err(ImageError::Invalid("its indexes are nested too deeply".to_owned()));
+            return Err(ImageError::Invalid("indexes are nested too deeply".to_owned()));
         }
         self.store_blob(&entry.digest)?;
         match Document::parse(&self.reader.read(&entry.digest)?)? {
@@ -98,7 +98,7 @@ impl Layout<'_> {
         }
     }
 
-    /// Keeps all that an index lists, unless some of it is missing, as in an archive for one platform.
+    /// Stores all content listed in an index. Returns `false` if any is missing, as in a single-platform archive.
     fn store_index(&mut self, index: &Index) -> Result<bool> {
         let mut blobs = Vec::new();
         for entry in &index.manifests {
@@ -122,7 +122,7 @@ impl Layout<'_> {
         self.inner.blobs.has(digest) || blob_name(digest).is_ok_and(is_in_archive)
     }
 
-    /// Tells what the image is for.
+    /// Stores and verifies an image's blobs, and returns its platform.
     fn store_image(&mut self, digest: &str, manifest: &Manifest) -> Result<Platform> {
         manifest.check_config_type()?;
         for blob in manifest.blobs() {
@@ -136,14 +136,14 @@ impl Layout<'_> {
         Ok(Platform { os, architecture, variant })
     }
 
-    /// Takes a blob out of the archive; its name there must be its digest.
+    /// Moves a blob from the archive into the store. Its file name must match its digest.
     fn store_blob(&mut self, digest: &str) -> Result<()> {
         if self.stored.contains(digest) || self.inner.blobs.has(digest) {
             return Ok(());
         }
         let name = blob_name(digest)?;
         if let Some(staged) = self.contents.files.get(&name) {
-            let subject = format!("\"{name}\" of the image archive");
+            let subject = format!("\"{name}\" in the image archive");
             crate::image::blobs::verify(&subject, digest, &staged.digest)?;
         }
         self.contents.store_file(self.inner, &name)?;
@@ -152,17 +152,17 @@ impl Layout<'_> {
     }
 }
 
-/// What the annotations call the image. A bare tag names nothing by itself.
+/// Returns the image name from the annotations. A bare tag without a repository is ignored.
 fn annotated_names(entry: &Descriptor) -> Names {
     let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
     let ref_name = annotation(REF_NAME);
     let full_name = annotation(IMAGE_NAME).or(ref_name.filter(|name| name.contains(['/', ':'])));
-    // What is no name is somebody else's business.
+    // Ignore annotation values that are not valid references.
     let reference = full_name.and_then(|name| Reference::parse(name).ok());
     let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
         return Names::default();
     };
-    // Tools that know only the second annotation change only that if they give the image another tag.
+    // Tools that support only the OCI annotation update only that annotation when retagging, so its tag takes precedence.
     let tag = ref_name.filter(|tag| !tag.contains(['/', ':', '@']));
     let retagged =
         tag.and_then(|tag| Reference::parse(&format!("{}:{tag}", reference.familiar_name())).ok());

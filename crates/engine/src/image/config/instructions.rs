@@ -1,19 +1,20 @@
-//! Reads those instructions of a Dockerfile that say what containers run by default, such as `CMD ["sh"]`.
+//! Parser for the Dockerfile instructions that set container defaults, such as `CMD ["sh"]`.
 
 use std::path::Path;
 
 use super::{Empty, Healthcheck, ImageConfig};
 use crate::image::error::{ImageError, Result};
 
-const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, \
+const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, \
+ ONBUILD, STOPSIGNAL, USER, \
      VOLUME or WORKDIR";
-/// What images cannot have carried out when others are built on them.
+/// Instructions that are not allowed as `ONBUILD` triggers.
 const FORBIDDEN_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
-/// Most ports of one range. An image that exposes more means all of them.
+/// Maximum number of ports in a range. A larger range is effectively a request to expose all ports.
 const MAX_PORTS: u16 = 1000;
 
 impl ImageConfig {
-    /// Carries out instructions, each on a line of its own.
+    /// Applies Dockerfile instructions, one per line.
     pub fn apply_changes(&mut self, instructions: &[impl AsRef<str>]) -> Result<()> {
         let lines = instructions.iter().flat_map(|text| text.as_ref().lines()).map(str::trim);
         for line in lines.filter(|line| !line.is_empty()) {
@@ -58,14 +59,14 @@ impl ImageConfig {
                 let path = Path::new("/").join(&self.working_dir).join(parse_single_arg(value)?);
                 self.working_dir = path.to_string_lossy().into_owned();
             }
-            _ => return Err(format!("want {SUPPORTED_INSTRUCTIONS}")),
+            _ => return Err(format!("expected {SUPPORTED_INSTRUCTIONS}")),
         }
-        if value.is_empty() { Err("it says nothing".to_owned()) } else { Ok(()) }
+        if value.is_empty() { Err("missing argument".to_owned()) } else { Ok(()) }
     }
 }
 
 impl ImageConfig {
-    /// Notes that containers listen at a port: `80`, `53/udp` or `8000-8010/tcp`.
+    /// Exposes a port or port range: `80`, `53/udp` or `8000-8010/tcp`.
     pub fn expose(&mut self, port: &str) -> Result<(), String> {
         self.exposed_ports.extend(parse_ports(port)?.map(|port| (port, Empty {})));
         Ok(())
@@ -76,12 +77,12 @@ fn parse_json_array(value: &str) -> Option<Vec<String>> {
     serde_json::from_str(value).ok()
 }
 
-/// A command: a JSON list of its words, or else a line for the shell.
+/// Parses a command in exec form (a JSON array) or shell form.
 fn parse_command(value: &str) -> Result<Vec<String>, String> {
     match parse_json_array(value) {
         Some(args) => Ok(args),
         None if value.starts_with('[') && value.ends_with(']') => {
-            Err("a list must be JSON, with its words between double quotes".to_owned())
+            Err("exec form must be a JSON array of strings in double quotes".to_owned())
         }
         None => Ok(vec!["/bin/sh".into(), "-c".into(), value.to_owned()]),
     }
@@ -95,14 +96,15 @@ fn parse_healthcheck(value: &str) -> Result<Healthcheck, String> {
             None => vec!["CMD-SHELL".to_owned(), line.trim().to_owned()],
         },
         (flag, _) if flag.starts_with("--") => return Err(format!("{flag} is not supported")),
-        _ => return Err("want NONE or CMD and a command".to_owned()),
+        _ => return Err("expected NONE, or CMD followed by a command".to_owned()),
     };
     Ok(Healthcheck { test, ..Healthcheck::default() })
 }
 
-/// `80`, `53/udp` or `8000-8010/tcp`
+/// Expands `80`, `53/udp` or `8000-8010/tcp` into `port/protocol` keys.
 fn parse_ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
-    let invalid = || format!("{text} is not a port, as 80, 53/udp or 8000-8010");
+    let invalid =
+        || format!("invalid port {text}: expected a value such as 80, 53/udp or 8000-8010");
     let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
@@ -112,35 +114,35 @@ fn parse_ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
         return Err(invalid());
     }
     if last - first >= MAX_PORTS {
-        return Err(format!("{text} are more than {MAX_PORTS} ports"));
+        return Err(format!("range {text} contains more than {MAX_PORTS} ports"));
     }
     Ok((first..=last).map(move |port| format!("{port}/{protocol}")))
 }
 
-/// `NAME=VALUE NAME=VALUE…`, or `NAME VALUE` for one whose value may have spaces.
+/// Parses `NAME=VALUE NAME=VALUE…`, or a single `NAME VALUE` pair in which the value may contain spaces.
 fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     let first = text.split(char::is_whitespace).next().unwrap_or_default();
     if !first.contains('=') {
         let (name, value) =
-            text.split_once(char::is_whitespace).ok_or("want NAME=VALUE".to_owned())?;
+            text.split_once(char::is_whitespace).ok_or("expected NAME=VALUE".to_owned())?;
         return Ok(vec![(name.to_owned(), value.trim().to_owned())]);
     }
     let parse_pair = |token: String| match token.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(format!("\"{token}\" is not NAME=VALUE: a value with spaces needs quotes")),
+        _ => Err(format!("expected NAME=VALUE, got \"{token}\"; quote values that contain spaces")),
     };
     tokenize(text)?.into_iter().map(parse_pair).collect()
 }
 
-/// A single word.
+/// Parses exactly one argument.
 fn parse_single_arg(text: &str) -> Result<String, String> {
     match <[String; 1]>::try_from(tokenize(text)?) {
         Ok([token]) => Ok(token),
-        Err(tokens) => Err(format!("want one word, not {}", tokens.len())),
+        Err(tokens) => Err(format!("expected one argument, got {}", tokens.len())),
     }
 }
 
-/// The words of a text. Quotes keep spaces in a word, and a backslash keeps the letter after it.
+/// Splits `text` into tokens. Quotes preserve whitespace, and a backslash escapes the next character.
 fn tokenize(text: &str) -> Result<Vec<String>, String> {
     let (mut tokens, mut token, mut quote) = (Vec::new(), None::<String>, None);
     let mut chars = text.chars();
@@ -153,7 +155,10 @@ fn tokenize(text: &str) -> Result<Vec<String>, String> {
             }
             (None, _) if ch.is_whitespace() => tokens.extend(token.take()),
             (None | Some('"'), '$') => {
-                return Err("variables are not filled in: write \\$ for a dollar sign".to_owned());
+                return Err(
+                    "variable expansion is not supported; use \\$ for a literal dollar sign"
+                        .to_owned(),
+                );
             }
             (None | Some('"'), '\\') => {
                 token.get_or_insert_default().extend(chars.next());
@@ -163,7 +168,7 @@ fn tokenize(text: &str) -> Result<Vec<String>, String> {
     }
     tokens.extend(token);
     match quote {
-        Some(open) => Err(format!("the quote {open} is not closed")),
+        Some(open) => Err(format!("unterminated {open} quote")),
         None => Ok(tokens),
     }
 }
@@ -208,17 +213,17 @@ mod tests {
     #[test]
     fn rejects_invalid_instructions() {
         for (line, reason) in [
-            ("RUN x", "want CMD, ENTRYPOINT"),
+            ("RUN x", "expected CMD, ENTRYPOINT"),
             ("ONBUILD from x", "FROM isn't allowed as an ONBUILD trigger"),
             ("HEALTHCHECK --interval=5s CMD true", "--interval=5s is not supported"),
             ("CMD ['sh']", "double quotes"),
-            ("CMD", "says nothing"),
-            ("ENV A=b c", "needs quotes"),
-            ("ENV P=$PATH:/x", "variables are not filled in"),
-            ("ENV A='b", "not closed"),
-            ("EXPOSE http", "not a port"),
+            ("CMD", "missing argument"),
+            ("ENV A=b c", "quote values"),
+            ("ENV P=$PATH:/x", "variable expansion is not supported"),
+            ("ENV A='b", "unterminated"),
+            ("EXPOSE http", "invalid port"),
             ("EXPOSE 1-65535", "more than 1000 ports"),
-            ("USER a b", "one word"),
+            ("USER a b", "one argument"),
         ] {
             let error = ImageConfig::default().apply_changes(&[line]).unwrap_err().to_string();
             assert!(error.starts_with("invalid change") && error.contains(reason), "{error}");

@@ -1,24 +1,23 @@
-//! Limits for the texts in an image's configuration. They get into records, messages and command lines, and the image's author
-//! may have chosen any length.
+//! Size limits for image config fields. The values are untrusted and are copied into records, messages and command lines.
 
 use super::{ConfigFile, ImageConfig};
 use crate::excerpt::excerpt;
 use crate::image::error::{ImageError, Result};
 
-/// Most bytes of a path, user, signal, port or label's name: the kernel's limit for paths.
+/// Maximum length in bytes of a path, user, signal, port or label key. Matches the kernel's path length limit.
 const MAX_FIELD_LEN: usize = 4096;
-/// Most bytes of an argument or environment variable: the kernel's limit.
+/// Maximum length in bytes of an argument or environment variable. Matches the kernel limit.
 const MAX_ARG_LEN: usize = 128 << 10;
-/// Most bytes of a label's value. Build tools keep records of some hundred KiB there.
+/// Maximum length in bytes of a label value. Build tools store several hundred KiB of metadata in labels.
 const MAX_LABEL_LEN: usize = 1 << 20;
-/// Most volumes of an image. Each container gets a folder and a mount for each of them.
+/// Maximum number of volumes per image. Each volume requires a directory and a mount in every container.
 const MAX_VOLUMES: usize = 128;
-/// Most variables of an image. Each one is compared with all others.
+/// Maximum number of environment variables per image. Merging them takes quadratic time.
 pub(super) const MAX_VARIABLES: usize = 10_000;
-/// Most bytes of an operating system's or processor's name. They get into the specs of services.
+/// Maximum length in bytes of an OS, architecture or variant name. These names are copied into service specs.
 const MAX_PLATFORM_LEN: usize = 64;
 
-/// Refuses a platform with a name that is too long to be one.
+/// Validates the length of the platform fields.
 pub(super) fn check_platform(config: &ConfigFile) -> Result<()> {
     let variant = config.variant.as_deref().unwrap_or_default();
     let names =
@@ -28,13 +27,13 @@ pub(super) fn check_platform(config: &ConfigFile) -> Result<()> {
         Some((field, name)) => {
             let length = name.len();
             let message =
-                format!("a text of {length} bytes as its {field}: at most {MAX_PLATFORM_LEN} fit");
+                format!("{field} is too long: {length} bytes (maximum {MAX_PLATFORM_LEN})");
             Err(ImageError::Invalid(message))
         }
     }
 }
 
-/// Refuses a configuration with a text that is too long. The error names the field.
+/// Validates the config against the limits. The error identifies the offending field.
 pub(super) fn check(config: &ImageConfig) -> Result<()> {
     let health = config.healthcheck.iter().flat_map(|health| &health.test);
     let fields: [(&str, Vec<&String>, usize); 13] = [
@@ -54,25 +53,30 @@ pub(super) fn check(config: &ImageConfig) -> Result<()> {
     ];
     for (field, values, limit) in fields {
         if values.iter().any(|value| value.contains('\0')) {
-            return Err(ImageError::Invalid(format!("a zero byte in its {field}")));
+            return Err(ImageError::Invalid(format!("{field} contains a NUL byte")));
         }
         if let Some(oversized) = values.into_iter().find(|value| value.len() > limit) {
             let length = oversized.len();
-            let message = format!("a text of {length} bytes in its {field}: at most {limit} fit");
+            let message = format!("{field} value is too long: {length} bytes (maximum {limit})");
             return Err(ImageError::Invalid(message));
         }
     }
     if let Some(unnamed) = config.env.iter().find(|variable| variable.starts_with('=')) {
-        let message = format!("a variable without a name in its Env, \"{}\"", excerpt(unnamed));
+        let message = format!("Env entry \"{}\" has an empty name", excerpt(unnamed));
         return Err(ImageError::Invalid(message));
     }
     if config.env.len() > MAX_VARIABLES {
-        let message = format!("{} variables: at most {MAX_VARIABLES} fit", config.env.len());
+        let message = format!(
+            "too many environment variables: {} (maximum {MAX_VARIABLES})",
+            config.env.len()
+        );
         return Err(ImageError::Invalid(message));
     }
     match config.volumes.len() {
         0..=MAX_VOLUMES => Ok(()),
-        count => Err(ImageError::Invalid(format!("{count} volumes: at most {MAX_VOLUMES} fit"))),
+        count => {
+            Err(ImageError::Invalid(format!("too many volumes: {count} (maximum {MAX_VOLUMES})")))
+        }
     }
 }
 
@@ -97,8 +101,7 @@ mod tests {
             ("Env", error_for(|c, text| c.env.push(text))),
             ("Labels", error_for(|c, text| drop(c.labels.insert("a".into(), text)))),
         ] {
-            let expected =
-                format!("invalid image: a text of 3145728 bytes in its {field}: at most ");
+            let expected = format!("invalid image: {field} value is too long: 3145728 bytes");
             assert!(error.starts_with(&expected) && error.len() < 200, "{error}");
         }
     }
@@ -113,7 +116,7 @@ mod tests {
         };
         parse("riscv64").unwrap();
         let error = parse(&"x".repeat(3 << 20)).unwrap_err().to_string();
-        assert!(error.ends_with("3145728 bytes as its architecture: at most 64 fit"), "{error}");
+        assert!(error.ends_with("architecture is too long: 3145728 bytes (maximum 64)"), "{error}");
     }
 
     #[test]
@@ -123,10 +126,10 @@ mod tests {
             let config = ImageConfig { env, cmd, ..ImageConfig::default() };
             check(&config).unwrap_err().to_string()
         };
-        assert_eq!(error_for("A=x\0b", ""), "invalid image: a zero byte in its Env");
-        assert_eq!(error_for("A=x", "a\0"), "invalid image: a zero byte in its Cmd");
+        assert_eq!(error_for("A=x\0b", ""), "invalid image: Env contains a NUL byte");
+        assert_eq!(error_for("A=x", "a\0"), "invalid image: Cmd contains a NUL byte");
         let message = error_for("=x", "");
-        assert_eq!(message, "invalid image: a variable without a name in its Env, \"=x\"");
+        assert_eq!(message, "invalid image: Env entry \"=x\" has an empty name");
     }
 
     #[test]
@@ -134,14 +137,14 @@ mod tests {
         let volumes = (0..100_000).map(|number| (format!("/{number}"), Default::default()));
         let config = ImageConfig { volumes: volumes.collect(), ..ImageConfig::default() };
         let error = check(&config).unwrap_err().to_string();
-        assert_eq!(error, "invalid image: 100000 volumes: at most 128 fit");
+        assert_eq!(error, "invalid image: too many volumes: 100000 (maximum 128)");
     }
 
     #[test]
     fn rejects_too_many_variables() {
         let env = (0..1_000_000).map(|number| format!("A{number}=")).collect();
         let error = check(&ImageConfig { env, ..ImageConfig::default() }).unwrap_err().to_string();
-        assert_eq!(error, "invalid image: 1000000 variables: at most 10000 fit");
+        assert_eq!(error, "invalid image: too many environment variables: 1000000 (maximum 10000)");
         let mut config = ImageConfig::default();
         let mut results = (0..).map(|number| config.set_variable(format!("A{number}=")));
         assert_eq!(results.position(|result| result.is_err()), Some(MAX_VARIABLES));
@@ -151,7 +154,7 @@ mod tests {
     fn accepts_large_realistic_config() {
         let config = ImageConfig {
             user: "nobody:nogroup".into(),
-            // A script as a command, and the record that a build tool keeps of its layers.
+            // An inline script as the command, and layer metadata from a build tool.
             cmd: vec!["sh".into(), "-c".into(), "echo line\n".repeat(3000)],
             env: vec![format!("CLASSPATH={}", "/opt/app/lib/a.jar:".repeat(2000))],
             labels: [("io.buildpacks.build.metadata".into(), "x".repeat(600 << 10))].into(),

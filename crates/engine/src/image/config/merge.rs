@@ -1,10 +1,10 @@
-//! Combines the defaults of an image with what is wanted instead, as Docker does.
+//! Merges overrides with an image's defaults, following Docker's rules.
 
 use super::ImageConfig;
 use super::limits::MAX_VARIABLES;
 
 impl ImageConfig {
-    /// These values, and those of `base` where this says nothing. An entrypoint discards the command of `base`.
+    /// Fills unset fields from `base`. Setting an entrypoint discards the base command.
     pub fn with_defaults(mut self, base: Self) -> Self {
         let or_base = |value: String, base: String| if value.is_empty() { base } else { value };
         if self.entrypoint.is_empty() {
@@ -28,12 +28,13 @@ impl ImageConfig {
         self
     }
 
-    /// Sets a variable of the environment, `NAME=value`. A name alone removes it. Fails if there are too many then.
+    /// Sets an environment variable from `NAME=value`, or removes it if only a name is specified. Fails if the result
+    /// exceeds the variable limit.
     pub fn set_variable(&mut self, variable: String) -> Result<(), String> {
         self.replace_variable(variable);
         match self.env.len() {
             0..=MAX_VARIABLES => Ok(()),
-            _ => Err(format!("more than {MAX_VARIABLES} variables")),
+            _ => Err(format!("too many environment variables (maximum {MAX_VARIABLES})")),
         }
     }
 

@@ -9,7 +9,8 @@ use crate::image::tests::fixture::{RawTar, load, store};
 
 #[tokio::test]
 async fn registry_takes_precedence_over_local_tag() {
-    let registry = RegistryProcess::start(false).await.expect("docker-registry is installed");
+    let registry =
+        RegistryProcess::start(false).await.expect("docker-registry should be installed");
     let name = registry.name("app:1");
     let (_dir, images) = store().await;
     let local = load(&images, &name, &RawTar::default().file("a", b"local").finish()).await;
@@ -18,7 +19,7 @@ async fn registry_takes_precedence_over_local_tag() {
     assert_eq!(images.distribution(&name, None, None).await.unwrap().digest, pushed.digest);
 }
 
-/// Serves `manifest` for every manifest request, and has no blobs.
+/// Serves `manifest` for every manifest request and returns 404 for blobs.
 async fn serve_manifest_only(listener: TcpListener, manifest: Vec<u8>) {
     while let Ok((mut stream, _)) = listener.accept().await {
         let mut request = [0; 4096];

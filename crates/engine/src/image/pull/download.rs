@@ -1,6 +1,6 @@
-//! Downloads one blob, and continues where an earlier attempt stopped.
+//! Resumable blob download.
 //!
-//! The file moves into the content store once its digest is verified.
+//! The file is moved into the content store after its digest is verified.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -16,30 +16,30 @@ use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::manifest::Descriptor;
 use crate::image::registry::{BlobStream, Registry, retry};
 
-/// Attempts without progress in a row after which a download fails.
+/// Maximum number of consecutive attempts without progress.
 const MAX_STALLED_ATTEMPTS: u32 = 4;
-/// Wait after the first attempt without progress. It doubles with each further one.
+/// Initial retry delay. Doubles after each attempt without progress.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
-/// Bytes that a registry must send within [`PROGRESS_WINDOW`]. A registry that sends less could keep a pull waiting for ever.
+/// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
 const MIN_PROGRESS: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
-/// Bytes between two reports of progress.
+/// Number of bytes between progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
-/// Pieces that wait for the disk, each as long as what came at once: some kilobytes.
+/// Maximum number of chunks queued for the writer. Each chunk is typically a few kilobytes.
 const QUEUE_CAPACITY: usize = 64;
 
 pub(super) struct Download<'a> {
     pub registry: &'a Registry,
     pub blob: &'a Descriptor,
-    /// The file that holds the bytes received so far.
+    /// Path of the partial file.
     pub part: PathBuf,
-    /// The blob's path in the content store.
+    /// Destination path in the content store.
     pub path: PathBuf,
     pub lock: WriteLock,
 }
 
 impl Download<'_> {
-    /// Fetches until the blob is complete. Calls `on_bytes` with the number of bytes received so far.
+    /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of bytes received.
     pub(super) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         if self.blob.size > MAX_BLOB {
             return Err(ImageError::LimitExceeded { subject: self.subject(), limit: MAX_BLOB });
@@ -49,11 +49,11 @@ impl Download<'_> {
             let before = self.length().await;
             match self.attempt(on_bytes).await {
                 Ok(()) => return Ok(()),
-                // The partial file was damaged or came from other content, so the download starts again.
+                // The partial file was corrupt or contained other content; restart the download.
                 Err(ImageError::DigestMismatch { .. }) if before > 0 => {
                     tracing::debug!(
                         digest = self.blob.digest,
-                        "removed a partial download with a wrong digest"
+                        "discarded partial download after digest mismatch"
                     );
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
@@ -63,7 +63,7 @@ impl Download<'_> {
                     if stalled_attempts == MAX_STALLED_ATTEMPTS {
                         return Err(error);
                     }
-                    tracing::debug!(digest = self.blob.digest, %error, "retrying a download");
+                    tracing::debug!(digest = self.blob.digest, %error, "retrying download");
                     let retry_after = match &error {
                         ImageError::Busy { retry_after, .. } => retry_after.unwrap_or_default(),
                         _ => Duration::ZERO,
@@ -95,7 +95,8 @@ impl Download<'_> {
         blocking(move || part.finish(&subject, &blob, &target)).await
     }
 
-    /// Appends what comes. Gives the whole file, or else leaves what has come.
+    /// Appends the stream to the partial file and returns the completed file. Data received before an error is retained
+    /// for the next attempt.
     async fn receive(
         &self,
         stream: BlobStream,
@@ -112,9 +113,11 @@ impl Download<'_> {
         if let Err(ImageError::LimitExceeded { .. }) = received {
             fs::remove_file(&self.part).await.context(|| self.context())?;
         }
-        // All bytes may have arrived, whatever the connection's end was. The digest is verified later.
+        // A connection error is irrelevant if all bytes arrived. The digest is verified later.
         if part.length < self.blob.size {
-            let closed_early = || self.registry_error("the connection ended early".to_owned());
+            let closed_early = || {
+                self.registry_error("connection closed before the download completed".to_owned())
+            };
             return received.and_then(|()| Err(closed_early()));
         }
         match received {
@@ -123,7 +126,7 @@ impl Download<'_> {
         }
     }
 
-    /// Passes the stream's bytes on, as far as it goes and they are taken.
+    /// Forwards the stream to the writer until the stream finishes or the channel closes.
     async fn forward(
         &self,
         mut stream: BlobStream,
@@ -148,7 +151,7 @@ impl Download<'_> {
                 });
             }
             if sender.send(bytes).await.is_err() {
-                // Whoever writes says why.
+                // The writer reports its own error.
                 return Ok(());
             }
             if length - reported >= REPORT_INTERVAL_BYTES || length == self.blob.size {
@@ -157,7 +160,7 @@ impl Download<'_> {
             }
             if window.1.elapsed() >= PROGRESS_WINDOW {
                 if length < window.0 + MIN_PROGRESS {
-                    let reason = format!("it sends less than {MIN_PROGRESS} bytes a minute");
+                    let reason = format!("transfer rate is below {MIN_PROGRESS} bytes per minute");
                     return Err(self.registry_error(reason));
                 }
                 window = (length, Instant::now());
@@ -184,7 +187,7 @@ impl Download<'_> {
     }
 }
 
-/// Whether another attempt may succeed.
+/// Returns whether the error is retryable.
 fn is_transient(error: &ImageError) -> bool {
     matches!(
         error,

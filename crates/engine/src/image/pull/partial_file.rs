@@ -1,5 +1,5 @@
-//! The file of an unfinished download. It is written and hashed on a thread of its own: hashing is most of the work, and several
-//! downloads use several processors.
+//! Partial download file. Hashing dominates the cost, so each file is written and hashed on a dedicated thread to let
+//! concurrent downloads use multiple CPUs.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -16,10 +16,10 @@ use crate::image::disk_pressure::SpaceCheck;
 use crate::image::error::{IoContext, Result};
 use crate::image::manifest::Descriptor;
 
-/// Bytes that are read at once.
+/// Read buffer size in bytes.
 const CHUNK_SIZE: usize = 256 << 10;
 
-/// Whoever holds it is the only one who writes to the file.
+/// Guard that grants exclusive write access to the file.
 pub(super) type WriteLock = Arc<OwnedMutexGuard<()>>;
 
 pub(super) struct PartialFile {
@@ -27,14 +27,15 @@ pub(super) struct PartialFile {
     file: File,
     hasher: Hasher,
     pub length: u64,
-    /// What errors say.
+    /// Operation description for error messages.
     context: String,
-    /// Kept until the thread has written all, also if nobody waits for it any more.
+    /// Held until the writer thread finishes, even if the download is canceled.
     _lock: WriteLock,
 }
 
 impl PartialFile {
-    /// Opens the file for appending, and hashes its content. One that is longer than the blob is not of it, and begins anew.
+    /// Opens the file for appending and hashes its existing content. A file larger than `limit` cannot belong to the
+    /// blob and is truncated.
     pub(super) fn open(path: &Path, limit: u64, context: String, lock: WriteLock) -> Result<Self> {
         let mut options = OpenOptions::new();
         options.create(true).read(true).append(true).mode(0o600);
@@ -57,14 +58,14 @@ impl PartialFile {
         Ok(Self { path: path.to_owned(), file, hasher, length, context, _lock: lock })
     }
 
-    /// Begins anew.
+    /// Truncates the file and resets the hash.
     pub(super) fn clear(&mut self) -> Result<()> {
         self.file.set_len(0).context(|| self.context.clone())?;
         (self.hasher, self.length) = (Hasher::new(), 0);
         Ok(())
     }
 
-    /// Appends all that comes.
+    /// Appends chunks until the channel closes.
     pub(super) fn append(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<Self> {
         let mut space_check = SpaceCheck::new(&self.path);
         while let Some(chunk) = chunks.blocking_recv() {
@@ -76,7 +77,7 @@ impl PartialFile {
         Ok(self)
     }
 
-    /// Moves the file to the store's `blobs` if it is the blob, and else removes it.
+    /// Verifies the digest and moves the file to `target`. Deletes the file on a mismatch.
     pub(super) fn finish(self, subject: &str, blob: &Descriptor, target: &Path) -> Result<()> {
         let context = || self.context.clone();
         self.file.sync_all().context(context)?;

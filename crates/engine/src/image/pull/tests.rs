@@ -1,5 +1,5 @@
-//! Pulls from a real registry (Debian's docker-registry) on loopback, and from things that are
-//! none. Skipped, with the reason printed, where the registry is not installed.
+//! Pull tests against a real registry (Debian's `docker-registry`) on loopback and against misbehaving servers. Tests
+//! that need the registry are skipped with a message if it is not installed.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -22,10 +22,10 @@ use crate::image::manifest::{
 };
 use crate::image::tests::fixture::{RawTar, count, store};
 
-/// The line of htpasswd for user "user" with password "pass".
+/// An `htpasswd` entry for user "user" with password "pass".
 const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNhovkAuNxIW\n";
 
-/// A running registry, stopped with the guard.
+/// Registry process that is killed on drop.
 pub(super) struct RegistryProcess {
     child: Child,
     port: u16,
@@ -33,10 +33,11 @@ pub(super) struct RegistryProcess {
 }
 
 impl RegistryProcess {
-    /// `None` where the program is missing; the test then says so and ends.
+    /// Starts the registry. Prints a message and returns `None` if the binary is not installed.
     pub(super) async fn start(with_password: bool) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
-        // The port may be taken between the two steps; the program then ends, and another is tried.
+        // Another process may claim the port before the registry binds it. In that case the registry exits; retry with a
+        // new port.
         for _ in 0..5 {
             let port = free_port();
             let mut child = match spawn(dir.path(), port, with_password) {
@@ -52,11 +53,14 @@ impl RegistryProcess {
                 if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_ok() {
                     return Some(Self { child, port, _dir: dir });
                 }
-                assert!(Instant::now() < deadline, "docker-registry does not listen");
+                assert!(
+                    Instant::now() < deadline,
+                    "timed out waiting for docker-registry to listen"
+                );
                 tokio::task::yield_now().await;
             }
         }
-        panic!("docker-registry ends at once");
+        panic!("docker-registry exited during startup");
     }
 
     pub(super) fn name(&self, rest: &str) -> String {
@@ -97,14 +101,14 @@ fn spawn(dir: &Path, port: u16, with_password: bool) -> std::io::Result<Child> {
         .spawn()
 }
 
-/// What the tests put into a registry.
+/// Image pushed to the test registry.
 pub(super) struct PushedImage {
     manifest: Vec<u8>,
     pub digest: String,
     layer: Vec<u8>,
 }
 
-/// Pushes an image of one layer, whose file holds `content`.
+/// Pushes a single-layer image with one file containing `content`.
 pub(super) async fn push(
     name: &str,
     architecture: &str,
@@ -161,7 +165,7 @@ async fn push_manifest(name: &str, bytes: &[u8], media_type: &str) {
     assert!(response.status().is_success(), "{response:?}");
 }
 
-/// Where the repository of an image is, and its tag.
+/// Returns the repository URL and tag for an image name.
 fn address(name: &str) -> (String, String) {
     let Reference { registry, repository, tag, .. } = Reference::parse(name).unwrap();
     (format!("http://{registry}/v2/{repository}"), tag.unwrap())
@@ -171,7 +175,7 @@ async fn pull(store: &ImageStore, name: &str) -> crate::image::Result<Image> {
     store.pull(name, PullOptions::default(), |_| ()).await
 }
 
-/// Bytes that do not compress, the same every time.
+/// Returns deterministic, incompressible bytes.
 fn noise(length: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let mut next = || {
@@ -199,7 +203,10 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
     let pinned = format!("{}@{}", registry.name("team/app:other"), pushed.digest);
     assert_eq!(pull(&by_digest, &pinned).await.unwrap().digest, pushed.digest);
     assert_eq!(by_digest.get(&pinned).await.unwrap().id, image.id);
-    assert!(by_digest.get(&registry.name("team/app:other")).await.is_err(), "no tag is created");
+    assert!(
+        by_digest.get(&registry.name("team/app:other")).await.is_err(),
+        "pull by digest should not create a tag"
+    );
 }
 
 #[tokio::test]
@@ -247,7 +254,8 @@ async fn selects_platform_from_index() {
     let sparc = Platform { os: "linux".into(), architecture: "sparc64".into(), variant: None };
     let options = PullOptions { platform: Some(sparc), ..PullOptions::default() };
     let error = images.pull(&name, options, |_| ()).await.unwrap_err().to_string();
-    let reason = "has no image for platform linux/sparc64; it has linux/riscv64, linux/amd64";
+    let reason =
+        "has no image for platform linux/sparc64; available platforms: linux/riscv64, linux/amd64";
     assert!(error.contains(reason), "{error}");
 }
 
@@ -291,7 +299,7 @@ async fn validates_basic_auth_credentials() {
     };
     log_in("pass").await.unwrap();
     let error = log_in("wrong").await.unwrap_err().to_string();
-    assert!(error.ends_with("it refuses the user name or password"), "{error}");
+    assert!(error.ends_with("invalid username or password"), "{error}");
     let error = images.pull(&name, with_password("pass"), |_| ()).await.unwrap_err();
     assert!(matches!(error, ImageError::NotInRegistry { .. }), "{error}");
     assert!(!format!("{:?}", with_password("hidden")).contains("hidden"));
@@ -313,8 +321,8 @@ async fn distinguishes_unreachable_and_hung_registry() {
     assert!(matches!(error, ImageError::Timeout { .. }), "{error}");
 }
 
-/// A registry that answers every request with `head`, then with blanks, `pause` between two pieces of them, as long as anybody
-/// reads. Gives its name, and how many bytes have been taken from it.
+/// Starts a server that responds to every request with `head` followed by an infinite body of spaces, sleeping for
+/// `delay` between chunks. Returns its address and a counter of bytes sent.
 async fn spawn_endless_server(head: &'static str, delay: Duration) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let registry = listener.local_addr().unwrap().to_string();
@@ -337,7 +345,7 @@ async fn respond_endlessly(
 ) {
     let mut request = [0; 4096];
     let length = client.read(&mut request).await.unwrap_or(0);
-    // Whoever speaks TLS is to try without.
+    // Close TLS connections so that the client falls back to plain HTTP.
     if !request[..length].starts_with(b"GET ") {
         return;
     }
@@ -354,19 +362,19 @@ async fn respond_endlessly(
 
 #[tokio::test]
 async fn limits_size_of_endless_responses() {
-    /// The largest document, and what lies in the buffers of a connection.
+    /// Maximum document size plus an allowance for socket buffers.
     const MAX_BYTES: usize = 32 << 20;
     let (_dir, images) = store().await;
     for (head, expected) in [
-        ("HTTP/1.1 200 OK\r\n", "is over the limit"),
+        ("HTTP/1.1 200 OK\r\n", "exceeds the limit"),
         ("HTTP/1.1 500 Oh\r\n", "status 500"),
         (
             "HTTP/1.1 307 Go\r\nlocation: /again\r\ncontent-length: 0\r\nconnection: close\r\n",
-            "from one place to the next without an end",
+            "too many redirects",
         ),
         (
             "HTTP/1.1 401 No\r\nwww-authenticate: Bearer realm=\"http://REGISTRY/token\"\r\n",
-            "its token service answers more than",
+            "token response exceeds",
         ),
     ] {
         let (registry, bytes_sent) = spawn_endless_server(head, Duration::ZERO).await;
@@ -428,7 +436,7 @@ async fn resumes_after_dropped_connections() {
     let image = pull(&images, &name).await;
     proxy.abort();
     image.unwrap();
-    assert!(cuts.load(Ordering::SeqCst) >= 2, "the proxy has cut nothing");
+    assert!(cuts.load(Ordering::SeqCst) >= 2, "proxy should have dropped connections");
 }
 
 #[tokio::test]
@@ -447,27 +455,27 @@ async fn stalled_registry_does_not_block_other_pulls() {
     });
     let deadline = Instant::now() + Duration::from_secs(20);
     while stalled.load(Ordering::SeqCst) == 0 {
-        assert!(Instant::now() < deadline, "the proxy has not stalled");
+        assert!(Instant::now() < deadline, "timed out waiting for the proxy to stall");
         tokio::task::yield_now().await;
     }
-    // Less than what a registry that sends nothing is given.
+    // Shorter than the default response timeout.
     let timeout = Duration::from_secs(25);
     let healthy_result = tokio::time::timeout(timeout, pull(&images, &healthy)).await;
-    healthy_result.expect("the honest registry was not asked").unwrap();
-    // What it has sent serves the other pull too.
+    healthy_result.expect("pull from the healthy registry should not block").unwrap();
+    // The downloaded blob also completes the stalled pull.
     let stalled_result = tokio::time::timeout(timeout, waiting).await;
     proxy.abort();
-    stalled_result.expect("the download goes on in vain").unwrap().unwrap();
+    stalled_result.expect("stalled pull should reuse the downloaded blob").unwrap().unwrap();
 }
 
-/// What a proxy does to a connection after a bit more than a megabyte.
+/// Fault that the proxy injects after forwarding about 1.2 MB.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
     Disconnect,
     Stall,
 }
 
-/// Passes connections on for a while, and counts those that it ends or holds.
+/// Proxies connections until the byte limit is reached, and counts the injected faults.
 async fn proxy(
     listener: tokio::net::TcpListener,
     port: u16,

@@ -1,7 +1,7 @@
-//! How this node connects to registries.
+//! Registry connection settings.
 //!
-//! Connections use TLS and trust the system's authorities and the certificates that this host has for a registry. Insecure
-//! connections are possible only to the registries that the host lists.
+//! Connections use TLS and trust the system CAs plus any certificates configured for the registry on this host. Insecure
+//! connections are allowed only to explicitly listed registries.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -23,32 +23,32 @@ use crate::image::Restriction;
 use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::reference::is_host;
 
-/// How long a connection may take: enough for a distant registry, and short enough for a user who waits.
+/// Connection timeout. Allows for high-latency registries while remaining acceptable for interactive use.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most places that a registry may send a request to, one after the other.
+/// Maximum number of redirects per request.
 const MAX_REDIRECTS: usize = 10;
-/// The `User-Agent` header.
+/// Value of the `User-Agent` header.
 const USER_AGENT: &str = concat!("swarmd/", env!("CARGO_PKG_VERSION"));
 
-/// The registries and certificates that this host permits and trusts.
+/// Per-host registry configuration: trust settings, mirrors and credentials.
 #[derive(Clone, Debug)]
 pub struct RegistryAccess {
-    /// Registries that may lack TLS or have an untrusted certificate.
+    /// Registries that may use plain HTTP or an untrusted certificate.
     pub insecure: Vec<InsecureRegistry>,
-    /// Folders that may have a folder `HOST[:PORT]`. The certificates in its `*.crt` files (PEM) are trusted for that
-    /// registry, be they its own or an authority's, and `*.cert` with `*.key` show this node to it, as Docker does with
-    /// `/etc/docker/certs.d`.
+    /// Directories with a `HOST[:PORT]` subdirectory per registry, like Docker's `/etc/docker/certs.d`. `*.crt` files
+    /// contain trusted CA or server certificates in PEM format; `*.cert` and `*.key` files contain the client
+    /// certificate and key.
     pub certificate_dirs: Vec<PathBuf>,
-    /// Registries that this node is told of while it runs.
+    /// Trusted registries configured at runtime.
     pub trusted: TrustedRegistries,
-    /// Where images of a registry are looked for first.
+    /// Mirrors to try before the upstream registry.
     pub mirrors: Vec<Mirror>,
-    /// Whether this node's client certificates and its login for the cluster registry are used.
+    /// Whether to use this node's client certificates and cluster registry credentials.
     pub node_credentials: bool,
 }
 
 impl Default for RegistryAccess {
-    /// Permits insecure connections to loopback addresses, as Docker does.
+    /// Allows insecure connections to loopback addresses, matching Docker.
     fn default() -> Self {
         let v4 = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
         let v6 = Ipv6Net::new_assert(Ipv6Addr::LOCALHOST, 128);
@@ -63,13 +63,13 @@ impl Default for RegistryAccess {
     }
 }
 
-/// One entry of the list of insecure registries.
+/// Entry in the insecure registry list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InsecureRegistry {
-    /// `HOST[:PORT]` as in names of images.
+    /// `HOST[:PORT]` as written in image references.
     Host(String),
-    /// Registries that are named by an address in this network. Host names are not resolved for this, because a forged DNS
-    /// answer could then make a secure registry insecure.
+    /// Registries addressed by an IP in this network. Host names are not resolved, because a spoofed DNS answer could
+    /// otherwise downgrade a secure registry.
     Network(IpNet),
 }
 
@@ -80,28 +80,28 @@ impl FromStr for InsecureRegistry {
         let network = text.parse().map(Self::Network).ok();
         let host = || is_host(text).then(|| Self::Host(text.to_owned()));
         network.or_else(host).ok_or_else(|| {
-            format!("want HOST[:PORT] or a network such as 10.0.0.0/8, not \"{text}\"")
+            format!("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")
         })
     }
 }
 
-/// How to connect to one registry.
+/// Connection parameters for a registry.
 #[derive(Default)]
 pub(super) struct Route {
-    /// Whether the registry speaks HTTP without TLS.
+    /// Whether to use plain HTTP.
     plain_http: bool,
-    /// Whether any certificate is accepted.
+    /// Whether to skip certificate verification.
     skip_verify: bool,
-    /// Further trusted certificates in PEM.
+    /// Additional trusted certificates in PEM format.
     certificates: Vec<Vec<u8>>,
-    /// The certificate and the key by which this node shows itself, PEM.
+    /// Client certificate and key for mutual TLS.
     identity: Option<Identity>,
-    /// Where it answers, if that is not where its name leads.
+    /// Address to connect to, if different from the registry name.
     address: Option<String>,
 }
 
 impl Route {
-    /// The base URL of the protocol at `registry` (`host[:port]`), with a slash at its end.
+    /// Returns the API base URL for `registry` (`host[:port]`), with a trailing slash.
     pub(super) fn url(&self, registry: &str) -> String {
         let scheme = if self.plain_http { "http" } else { "https" };
         let host = self.host(registry);
@@ -109,12 +109,12 @@ impl Route {
         format!("{scheme}://{host}/v2/")
     }
 
-    /// Where `registry` is asked.
+    /// Returns the host to connect to for `registry`.
     pub(super) fn host<'a>(&'a self, registry: &'a str) -> &'a str {
         self.address.as_deref().unwrap_or(registry)
     }
 
-    /// An HTTP client for this registry.
+    /// Builds an HTTP client for this route.
     pub(super) fn client(&self, response_timeout: Duration) -> Result<reqwest::Client, String> {
         let builder = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
@@ -134,13 +134,13 @@ impl Route {
 }
 
 impl RegistryAccess {
-    /// Returns the settings for requests made under a restriction.
+    /// Returns the settings for restricted requests.
     pub(in crate::image) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
         let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
         Self { node_credentials: self.node_credentials && is_allowed, ..self.clone() }
     }
 
-    /// Finds out how to connect to `registry` (`host[:port]`). A registry that may be insecure is probed for TLS.
+    /// Determines the connection parameters for `registry` (`host[:port]`). Insecure registries are probed for TLS support.
     pub(super) async fn route(&self, registry: &str, response_timeout: Duration) -> Result<Route> {
         if let Some(TrustedRegistry { address, certificate, .. }) = self.trusted.find(registry) {
             let (certificates, address) = (vec![certificate], Some(address));
@@ -162,7 +162,7 @@ impl RegistryAccess {
         Ok(Route { plain_http, ..route })
     }
 
-    /// How to connect to the mirrors of a registry, in their order.
+    /// Returns the routes to a registry's mirrors, in configured order.
     pub(super) async fn mirrors(&self, registry: &str) -> Result<Vec<Route>> {
         let mut routes = Vec::new();
         for mirror in self.mirrors.iter().filter(|mirror| mirror.registry == registry) {
@@ -178,12 +178,12 @@ impl RegistryAccess {
         Ok(routes)
     }
 
-    /// The login for whoever brings none.
+    /// Returns the default credentials for requests that do not supply any.
     pub(in crate::image) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
         self.trusted.find(registry)?.auth.filter(|_| self.node_credentials)
     }
 
-    /// What helps where TLS with `registry` fails on this route.
+    /// Returns the troubleshooting hints for TLS failures on this route.
     pub(super) fn tls_hints(&self, registry: &str, route: &Route) -> TlsHints {
         let dir = self.certificate_dirs.first().map(|dir| dir.join(registry));
         TlsHints::new(registry, dir, certificate::count(&route.certificates))
@@ -231,24 +231,24 @@ impl RegistryAccess {
     }
 }
 
-/// Follows a server to where it has its content, but to nothing else on this node itself.
+/// Returns a policy that follows redirects, except to other endpoints on this node.
 pub fn redirect_policy() -> Policy {
     Policy::custom(|attempt| {
         let first = attempt.previous().first();
         let is_forbidden = first.is_some_and(|first| is_local_redirect(first, attempt.url()));
         if attempt.previous().len() > MAX_REDIRECTS {
-            attempt.error("it sends from one place to the next without an end")
+            attempt.error("too many redirects")
         } else if is_forbidden {
-            attempt.error("it sends to this node itself")
+            attempt.error("redirect to a local address is not allowed")
         } else {
             attempt.follow()
         }
     })
 }
 
-/// The files of a folder; none if there is no folder.
+/// Lists a directory. Returns an empty list if the directory does not exist.
 fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let context = || format!("read the registry's certificates in {}", dir.display());
+    let context = || format!("read registry certificates in {}", dir.display());
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.context(context)?,

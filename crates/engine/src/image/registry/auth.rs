@@ -1,5 +1,5 @@
-//! Logs in to registries with a password, or with a token from the service that the registry names. The Docker registry's token
-//! authentication specifies both. Stores nothing.
+//! Registry authentication using HTTP Basic or bearer tokens, following the Docker registry token authentication
+//! specification. Credentials are not stored.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,24 +11,25 @@ use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
 use super::{DOCUMENT_TIMEOUT_FACTOR, READ_TIMEOUT, response};
 
-/// Most bytes of a token service's answer. Tokens have a few kilobytes.
+/// Maximum size of a token response in bytes. Tokens are typically a few kilobytes.
 const MAX_TOKEN_RESPONSE_BYTES: u64 = 64 * 1024;
-/// The `client_id` for token services.
+/// `client_id` sent to token services.
 const CLIENT_ID: &str = "swarmd";
 
-/// Credentials for one registry. Their debug output has no secrets.
+/// Registry credentials. Secrets are redacted from `Debug` output.
 #[derive(Clone)]
 pub enum RegistryAuth {
     Basic {
         user: String,
         password: String,
     },
-    /// An identity token, which the registry issued after a login with a password.
+    /// Identity token issued by the registry after a password login.
     Identity(String),
 }
 
 impl RegistryAuth {
-    /// What clients send: a token, or a user with a password. `None` if all are empty.
+    /// Creates credentials from a client's identity token or username and password. Returns `None` if neither a token
+    /// nor a username is set.
     pub fn new(user: &str, password: &str, identity_token: &str) -> Option<Self> {
         if !identity_token.is_empty() {
             return Some(Self::Identity(identity_token.to_owned()));
@@ -47,28 +48,28 @@ impl fmt::Debug for RegistryAuth {
     }
 }
 
-/// Why a login failed. The texts are sentences about the registry.
+/// Authentication failure.
 #[derive(Debug)]
 pub enum AuthError {
-    /// The registry requires credentials, or refused those given.
+    /// The registry requires credentials or rejected the supplied credentials.
     Denied(String),
-    /// The login could not be completed.
+    /// Authentication could not be completed.
     Failed(String),
-    /// A request has no answer.
+    /// The HTTP request failed.
     Transport(reqwest::Error),
 }
 
-/// The kind of login that a registry requires.
+/// Authentication scheme required by a registry.
 enum Challenge {
     Basic,
-    /// A token of the service at the URL `realm`.
+    /// Bearer token issued by the service at `realm`.
     Token {
         realm: String,
         service: String,
     },
 }
 
-/// Fails unless the registry with this base URL accepts the credentials.
+/// Verifies credentials against the registry at the base URL `url`.
 pub async fn check(http: &Client, url: &str, auth: &RegistryAuth) -> Result<(), AuthError> {
     let response = send(http.get(url)).await?;
     if response.status() != StatusCode::UNAUTHORIZED {
@@ -78,8 +79,7 @@ pub async fn check(http: &Client, url: &str, auth: &RegistryAuth) -> Result<(), 
     check_status(send(http.get(url).header(AUTHORIZATION, header)).await?).map(drop)
 }
 
-/// Logs in as `headers` require, which the registry at `url` has answered. Returns the `Authorization` header that grants
-/// `scope`.
+/// Handles the challenge in the response `headers` from `url`. Returns an `Authorization` header that grants `scope`.
 pub async fn authorize(
     http: &Client,
     url: &Url,
@@ -91,7 +91,7 @@ pub async fn authorize(
     let value = match (challenges.find_map(|header| parse_challenge(header.to_str().ok()?)), auth) {
         (Some(Challenge::Token { realm, service }), auth) => {
             if Url::parse(&realm).is_ok_and(|realm| is_local_redirect(url, &realm)) {
-                let message = "its token service is said to be on this node itself";
+                let message = "token service URL points to a local address";
                 return Err(AuthError::Failed(message.to_owned()));
             }
             let response = request_token(http, auth, &realm, &service, scope).await?;
@@ -101,24 +101,25 @@ pub async fn authorize(
             format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
         }
         (Some(Challenge::Basic), Some(RegistryAuth::Identity(_))) => {
-            return Err(AuthError::Denied("it takes no identity tokens".to_owned()));
+            return Err(AuthError::Denied("registry does not accept identity tokens".to_owned()));
         }
         (Some(Challenge::Basic), None) => {
-            return Err(AuthError::Denied("it wants a user name and a password".to_owned()));
+            return Err(AuthError::Denied("username and password required".to_owned()));
         }
         (None, _) => {
-            return Err(AuthError::Failed("it does not say how to log in".to_owned()));
+            return Err(AuthError::Failed(
+                "registry sent no supported authentication challenge".to_owned(),
+            ));
         }
     };
     let header = HeaderValue::from_str(&value);
-    let mut header = header.map_err(|_| {
-        AuthError::Failed("its token has characters that a header cannot have".to_owned())
-    })?;
+    let mut header = header
+        .map_err(|_| AuthError::Failed("token contains invalid header characters".to_owned()))?;
     header.set_sensitive(true);
     Ok(header)
 }
 
-/// The first supported challenge of a `WWW-Authenticate` header.
+/// Parses the first supported challenge in a `WWW-Authenticate` header.
 fn parse_challenge(header: &str) -> Option<Challenge> {
     let challenges = http_auth::parse_challenges(header).ok()?;
     challenges.into_iter().find_map(|challenge| {
@@ -137,14 +138,15 @@ fn parse_challenge(header: &str) -> Option<Challenge> {
     })
 }
 
-/// Whether `from` leads to something else on this node itself, or to what the provider of a machine answers on it. A registry
-/// must not choose what the daemon asks for there, even if it is on this node too: containers publish ports there.
+/// Returns whether `to` is a loopback or link-local endpoint, such as a cloud metadata service, that differs from
+/// `from`. Registries must not direct the daemon to such endpoints. This also applies to local registries, because
+/// containers can publish ports on this node.
 pub fn is_local_redirect(from: &Url, to: &Url) -> bool {
     let endpoint = |url: &Url| (local_address(url), url.port_or_known_default());
     local_address(to).is_some() && endpoint(from) != endpoint(to)
 }
 
-/// The address, if it is one of this node alone.
+/// Returns the URL's address if it is loopback, link-local or unspecified.
 fn local_address(url: &Url) -> Option<IpAddr> {
     let name = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
     let is_local = name == "localhost" || name.ends_with(".localhost");
@@ -170,9 +172,8 @@ async fn request_token(
     if let Some(RegistryAuth::Identity(token)) = auth {
         parameters.extend([("grant_type", "refresh_token"), ("refresh_token", token)]);
     }
-    let mut url = Url::parse_with_params(realm, &parameters).map_err(|error| {
-        AuthError::Failed(format!("its token service has no valid address: {error}"))
-    })?;
+    let mut url = Url::parse_with_params(realm, &parameters)
+        .map_err(|error| AuthError::Failed(format!("invalid token service URL: {error}")))?;
     let request = match auth {
         None => http.get(url),
         Some(RegistryAuth::Basic { user, password }) => {
@@ -185,7 +186,9 @@ async fn request_token(
         }
     };
     match (check_status(send(request).await?), auth) {
-        (Err(AuthError::Denied(_)), None) => Err(AuthError::Denied("it wants a login".to_owned())),
+        (Err(AuthError::Denied(_)), None) => {
+            Err(AuthError::Denied("authentication required".to_owned()))
+        }
         (result, _) => result,
     }
 }
@@ -199,9 +202,9 @@ fn check_status(response: Response) -> Result<Response, AuthError> {
     match response.status() {
         status if status.is_success() => Ok(response),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Err(AuthError::Denied("it refuses the user name or password".to_owned()))
+            Err(AuthError::Denied("invalid username or password".to_owned()))
         }
-        status => Err(AuthError::Failed(format!("it answers with status {}", status.as_u16()))),
+        status => Err(AuthError::Failed(format!("unexpected status {}", status.as_u16()))),
     }
 }
 
@@ -209,13 +212,11 @@ async fn read_token(response: Response) -> Result<String, AuthError> {
     let body = response::read(response, MAX_TOKEN_RESPONSE_BYTES).await;
     let body =
         body.map_err(|error| AuthError::Failed(response::reason(&error)))?.ok_or_else(|| {
-            AuthError::Failed(format!(
-                "its token service answers more than {MAX_TOKEN_RESPONSE_BYTES} bytes"
-            ))
+            AuthError::Failed(format!("token response exceeds {MAX_TOKEN_RESPONSE_BYTES} bytes"))
         })?;
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let token = json["access_token"].as_str().or(json["token"].as_str());
-    let missing = || AuthError::Failed("its token service gives no token".to_owned());
+    let missing = || AuthError::Failed("token response does not contain a token".to_owned());
     token.map(str::to_owned).ok_or_else(missing)
 }
 
@@ -255,6 +256,6 @@ mod tests {
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         let url = Url::parse("https://r.example/v2/").unwrap();
         let denied = authorize(&Client::new(), &url, &headers, None, "").await.unwrap_err();
-        assert!(matches!(denied, AuthError::Failed(reason) if reason.contains("this node itself")));
+        assert!(matches!(denied, AuthError::Failed(reason) if reason.contains("local address")));
     }
 }

@@ -1,18 +1,18 @@
-//! Other places for the images of a registry.
+//! Registry mirror configuration.
 
 use std::str::FromStr;
 
 use super::DOCKER_HUB;
 use crate::image::reference::is_host;
 
-/// Another place for the images of a registry.
+/// Alternative source for a registry's images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirror {
-    /// The registry as names of images begin.
+    /// Mirrored registry, as written in image references.
     pub registry: String,
-    /// `HOST[:PORT]`.
+    /// Mirror address in `HOST[:PORT]` form.
     pub host: String,
-    /// Whether it speaks HTTP without TLS.
+    /// Whether to use plain HTTP.
     pub plain_http: bool,
 }
 
@@ -25,7 +25,7 @@ impl FromStr for Mirror {
         let (scheme, host) = url.split_once("://").unwrap_or_default();
         let host = host.trim_end_matches('/');
         if !["http", "https"].contains(&scheme) || !is_host(host) || !is_host(registry) {
-            return Err(format!("want [REGISTRY=]https://HOST[:PORT], not \"{text}\""));
+            return Err(format!("expected [REGISTRY=]https://HOST[:PORT], got \"{text}\""));
         }
         let (registry, host) = (registry.to_owned(), host.to_owned());
         Ok(Self { registry, host, plain_http: scheme == "http" })
@@ -47,7 +47,7 @@ mod tests {
         let other = mirror("ghcr.io=http://10.0.0.1").unwrap();
         assert!(other.plain_http && other.registry == "ghcr.io");
         for invalid in ["mirror.example", "ftp://a", "https://a/b", "=https://a"] {
-            assert!(mirror(invalid).unwrap_err().contains("want [REGISTRY=]"), "{invalid}");
+            assert!(mirror(invalid).unwrap_err().contains("expected [REGISTRY=]"), "{invalid}");
         }
     }
 }

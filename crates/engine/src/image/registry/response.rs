@@ -1,14 +1,14 @@
-//! Reads the answers of registries up to a limit of bytes, and the errors in them.
+//! Size-limited reading of registry responses and error bodies.
 
 use std::error::Error;
 
 use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
-/// Most bytes of an error document. Real ones have a few hundred.
+/// Maximum size of an error body in bytes. Typical bodies are a few hundred bytes.
 const MAX_ERROR_BYTES: u64 = 64 * 1024;
 
-/// Reads the whole answer. Returns `None` if it is longer than `limit` bytes. The request sets the time limit.
+/// Reads the response body, returning `None` if it exceeds `limit` bytes. The timeout is set on the request.
 pub async fn read(mut response: Response, limit: u64) -> reqwest::Result<Option<Bytes>> {
     let mut bytes = BytesMut::new();
     while let Some(chunk) = response.chunk().await? {
@@ -20,15 +20,15 @@ pub async fn read(mut response: Response, limit: u64) -> reqwest::Result<Option<
     Ok(Some(bytes.freeze()))
 }
 
-/// An error that a registry reports.
+/// Error reported by a registry.
 pub struct RegistryError {
-    /// The protocol's code, such as `MANIFEST_UNKNOWN`. Empty if there is none.
+    /// OCI distribution error code, such as `MANIFEST_UNKNOWN`. Empty if absent.
     pub code: String,
-    /// The description for users.
+    /// Human-readable description.
     pub description: String,
 }
 
-/// The error in an answer that is no success.
+/// Parses the error from a non-success response.
 pub async fn read_error(response: Response) -> RegistryError {
     let bytes = read(response, MAX_ERROR_BYTES).await.ok().flatten().unwrap_or_default();
     let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -38,17 +38,17 @@ pub async fn read_error(response: Response) -> RegistryError {
     let description = match (message.is_empty(), code.is_empty()) {
         (false, _) => message,
         (true, false) => code.clone(),
-        (true, true) => "it does not say why".to_owned(),
+        (true, true) => "no error details provided".to_owned(),
     };
     RegistryError { code, description }
 }
 
-/// Why a request has no answer.
+/// Describes why a request failed.
 pub fn reason(error: &reqwest::Error) -> String {
-    if error.is_timeout() { "it did not answer in time".to_owned() } else { root_cause(error) }
+    if error.is_timeout() { "request timed out".to_owned() } else { root_cause(error) }
 }
 
-/// The innermost error, because the outer ones only repeat the address.
+/// Returns the innermost error message. The outer errors only repeat the URL.
 fn root_cause(error: &(dyn Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

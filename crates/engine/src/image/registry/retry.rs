@@ -1,4 +1,4 @@
-//! How long to wait for a registry that has no time, and when to give up.
+//! Retry policy for registry requests: exponential backoff and `Retry-After`.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use reqwest::header::{HeaderMap, RETRY_AFTER};
 
 use crate::image::error::{ImageError, Result};
 
-/// Attempts in a row after which a request fails.
+/// Maximum number of attempts per request.
 const MAX_ATTEMPTS: u32 = 4;
-/// Wait after the first attempt. It doubles with each further one.
+/// Initial retry delay. Doubles after each attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
-/// Somebody waits for the image: if the registry says to come back later than this, it is better to tell him.
+/// Maximum `Retry-After` delay to honor. Longer delays are reported as errors because a client is waiting for the image.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Waits before another attempt, or gives the error back if there is to be none.
+/// Sleeps before the next attempt. Returns `error` if it is not retryable or the attempts are exhausted.
 pub async fn backoff(error: ImageError, failures: &mut u32) -> Result<()> {
     let Some(delay) = retry_delay(&error, *failures) else { return Err(error) };
-    tracing::debug!(%error, ?delay, "waiting for a registry");
+    tracing::debug!(%error, ?delay, "registry is busy; retrying");
     *failures += 1;
     tokio::time::sleep(delay).await;
     Ok(())
@@ -29,7 +29,7 @@ fn retry_delay(error: &ImageError, failures: u32) -> Option<Duration> {
     (failures + 1 < MAX_ATTEMPTS && requested <= MAX_RETRY_AFTER).then_some(delay)
 }
 
-/// How long the registry says to stay away. A date is not understood: registries give seconds.
+/// Parses the `Retry-After` header. The HTTP date form is not supported because registries use seconds.
 pub fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
     text.trim().parse().ok().map(Duration::from_secs)

@@ -1,4 +1,4 @@
-//! Explains to users why TLS with a registry failed: what is wrong with its certificate, and what helps.
+//! Translates registry TLS failures into actionable error messages.
 
 use std::error::Error;
 use std::io;
@@ -9,17 +9,17 @@ use rustls::{CertificateError, InvalidMessage};
 
 use crate::excerpt::excerpt;
 
-/// A registry and the folder with the certificates that this host trusts for it, for the remedies.
+/// Context for TLS troubleshooting hints.
 #[derive(Debug)]
 pub struct TlsHints {
     registry: String,
     certificate_dir: Option<PathBuf>,
-    /// How many there are in files of that folder and its like; `None` without a file.
+    /// Number of certificates configured for the registry, or `None` if there are no certificate files.
     certificate_count: Option<usize>,
 }
 
 impl TlsHints {
-    /// `certificates` is the folder, if the host has a place for them, and `given` how many its files have, if it has any.
+    /// Creates hints from the registry's certificate directory, if configured, and the number of certificates loaded.
     pub fn new(
         registry: &str,
         certificate_dir: Option<PathBuf>,
@@ -28,15 +28,15 @@ impl TlsHints {
         Self { registry: registry.to_owned(), certificate_dir, certificate_count }
     }
 
-    /// What is wrong and what helps, if the request failed because of TLS.
+    /// Returns the cause and suggested fix if the request failed with a TLS error.
     pub fn explain(&self, error: &reqwest::Error) -> Option<String> {
-        // The token service may be another host. Connections to it trust the same certificates.
+        // The failing host may be the token service, which uses the same trusted certificates.
         let host = excerpt(error.url().map_or(self.registry.as_str(), Url::authority));
         let insecure = format!("start swarmd with --insecure-registry {}", self.registry);
         let problem = match tls_error(error)? {
             rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-                return Some(format!("{host} answers without TLS: on every node, {insecure}"));
+                return Some(format!("{host} does not use TLS; on every node, {insecure}"));
             }
             _ => return None,
         };
@@ -44,13 +44,13 @@ impl TlsHints {
             let (file, dir) = (dir.join("ca.crt"), dir.display());
             let note = match self.certificate_count {
                 None => String::new(),
-                Some(0) => format!("the files in {dir} hold no certificate: "),
-                Some(_) => format!("those in {dir} are others: "),
+                Some(0) => format!("no certificate was found in {dir}, so "),
+                Some(_) => format!("the certificates in {dir} do not match, so "),
             };
-            format!("{note}put it, or that of its authority, into {}, or ", file.display())
+            format!("{note}add the certificate or its CA certificate to {}, or ", file.display())
         });
         let trust = trust.unwrap_or_default();
-        Some(format!("the certificate of {host} {problem}: on every node, {trust}{insecure}"))
+        Some(format!("the certificate of {host} {problem}; on every node, {trust}{insecure}"))
     }
 }
 
@@ -58,25 +58,25 @@ fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> 
     if let Some(cause) = error.downcast_ref() {
         return Some(cause);
     }
-    // The source of an I/O error is not the error that it wraps, but the source of that.
+    // `io::Error::source` skips the wrapped error and returns its source, so use `get_ref`.
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(wrapped) => tls_error(wrapped),
         None => tls_error(error.source()?),
     }
 }
 
-/// Completes the sentence "the certificate …".
+/// Returns a predicate that follows "the certificate" in an error message.
 fn describe_certificate_error(error: &CertificateError) -> String {
     use CertificateError as E;
     let problem = match error {
         E::UnknownIssuer => "is signed by an unknown authority",
-        // `openssl req -x509` makes such certificates. The library reports this reason only as text.
+        // Typical of certificates from `openssl req -x509`. The TLS library exposes this cause only as text.
         E::Other(reason) if format!("{:?}", reason.0) == "CaUsedAsEndEntity" => "is self-signed",
         E::Expired | E::ExpiredContext { .. } => "has expired, or this node's clock is wrong",
         E::NotValidYet | E::NotValidYetContext { .. } => {
             "is not valid yet, or this node's clock is wrong"
         }
-        E::NotValidForName | E::NotValidForNameContext { .. } => "is for another name",
+        E::NotValidForName | E::NotValidForNameContext { .. } => "is not valid for this host name",
         E::Revoked => "was revoked",
         other => return format!("is invalid ({other})"),
     };
@@ -98,11 +98,11 @@ mod tests {
         for (error, problem) in [
             (CertificateError::UnknownIssuer, "is signed by an unknown authority"),
             (CertificateError::Expired, "has expired, or this node's clock is wrong"),
-            (CertificateError::NotValidForName, "is for another name"),
+            (CertificateError::NotValidForName, "is not valid for this host name"),
             (CertificateError::BadSignature, "is invalid (BadSignature)"),
         ] {
             let error = InvalidCertificate(error);
-            // As the HTTP client wraps it.
+            // Wrap the error like the HTTP client does.
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, error));
             let Some(InvalidCertificate(cause)) = tls_error(&wrapped) else {
                 panic!("{wrapped:?}");
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(
             error,
             format!(
-                "cannot pull {registry}/app:1: {registry} answers without TLS: on every node, \
+                "failed to pull {registry}/app:1: {registry} does not use TLS; on every node, \
                  start swarmd with --insecure-registry {registry}"
             )
         );

@@ -1,29 +1,29 @@
-//! Registries that this node is told of while it runs, with their certificates and logins.
+//! Trusted registries configured at runtime, including their certificates and credentials.
 
 use std::sync::Arc;
 
 use super::RegistryAuth;
 
-/// A registry with all that it takes to use it.
+/// Connection details for a trusted registry.
 #[derive(Clone, Debug)]
 pub struct TrustedRegistry {
-    /// Where it answers, as HOST:PORT.
+    /// Address in `HOST:PORT` form.
     pub address: String,
-    /// Its own certificate, PEM.
+    /// Server certificate in PEM format.
     pub certificate: Vec<u8>,
-    /// The default credentials. Workers have none.
+    /// Default credentials. `None` on workers.
     pub auth: Option<RegistryAuth>,
 }
 
-/// Finds a registry by the host in names of images (`HOST[:PORT]`).
+/// Callback that looks up a registry by the `HOST[:PORT]` used in image references.
 pub type RegistryLookup = dyn Fn(&str) -> Option<TrustedRegistry> + Send + Sync;
 
-/// The registries that somebody else keeps the list of.
+/// Externally managed set of trusted registries.
 #[derive(Clone, Default)]
 pub struct TrustedRegistries(Option<Arc<RegistryLookup>>);
 
 impl TrustedRegistries {
-    /// Those that `find` finds.
+    /// Creates a set backed by the `find` callback.
     pub fn new(find: Arc<RegistryLookup>) -> Self {
         Self(Some(find))
     }
@@ -35,6 +35,6 @@ impl TrustedRegistries {
 
 impl std::fmt::Debug for TrustedRegistries {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("KnownRegistries").field(&self.0.is_some()).finish()
+        f.debug_tuple("TrustedRegistries").field(&self.0.is_some()).finish()
     }
 }

@@ -1,4 +1,4 @@
-//! Sends content to a registry.
+//! Blob and manifest uploads.
 
 use std::fs::File;
 use std::io;
@@ -17,14 +17,14 @@ use super::{Registry, RegistryAccess, RegistryAuth, registry_error};
 use crate::image::error::{ImageError, Result};
 use crate::image::reference::Reference;
 
-/// How long a registry may take for a whole layer, during which it answers nothing. Somebody waits for the push, and ends it if
-/// nothing moves.
+/// Read timeout for uploads, during which the registry sends no data. The timeout is long because the waiting client can
+/// cancel a stalled push.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
-/// Bytes that are read from the disk at a time.
+/// Read buffer size in bytes.
 const CHUNK_SIZE: usize = 128 << 10;
 
 impl Registry {
-    /// A client for pushes to the repository of `reference`.
+    /// Creates a push client for the repository of `reference`.
     pub async fn for_push(
         access: &RegistryAccess,
         reference: &Reference,
@@ -38,7 +38,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Whether the repository has the content with this digest.
+    /// Returns whether the blob exists in the repository.
     pub async fn has_blob(&self, digest: &str) -> Result<bool> {
         let request = self.http.head(format!("{}/blobs/{digest}", self.url));
         match self.send(request.timeout(self.document_timeout)).await {
@@ -47,7 +47,7 @@ impl Registry {
         }
     }
 
-    /// Sends the content with this digest. `sent` is told how many bytes have gone.
+    /// Uploads a blob. Calls `on_progress` with the total number of bytes sent.
     pub async fn put_blob(
         &self,
         digest: &str,
@@ -57,7 +57,7 @@ impl Registry {
     ) -> Result<()> {
         let start = self.http.post(format!("{}/blobs/uploads/", self.url));
         let started = self.send(start.timeout(self.document_timeout)).await?;
-        // All of it goes in one request, which is what every registry takes.
+        // Upload the blob in a single request, which all registries support.
         let mut uploaded = 0;
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
         let chunks = chunks.map(move |chunk: io::Result<Bytes>| {
@@ -77,7 +77,7 @@ impl Registry {
             .map(drop)
     }
 
-    /// Gives the manifest or index a name: its digest or, if there is none, the tag of the reference.
+    /// Uploads a manifest or index under `digest`, or under the reference's tag if `digest` is `None`.
     pub async fn put_manifest(
         &self,
         digest: Option<&str>,
@@ -90,19 +90,19 @@ impl Registry {
         self.send(request.body(manifest)).await.map(drop)
     }
 
-    /// Where the registry wants to have the next part of an upload.
+    /// Returns the URL for the next upload request from the `Location` header.
     fn upload_location(&self, response: &Response) -> Result<Url> {
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location = location.and_then(|location| response.url().join(location).ok());
         let reason = match location {
             Some(location) if !is_local_redirect(response.url(), &location) => return Ok(location),
-            Some(_) => "it wants the content to go to this node itself",
-            None => "it does not say where it wants the content",
+            Some(_) => "upload location points to a local address",
+            None => "missing or invalid upload location",
         };
         Err(registry_error(&self.reference, reason.to_owned()))
     }
 
-    /// Sends a request to a place that the registry has named. Only the registry itself gets the credentials.
+    /// Sends a request to an upload location. Credentials are included only for the registry's origin.
     async fn send_to(&self, location: &Url, request: RequestBuilder) -> Result<Response> {
         let origin = Url::parse(&self.url).map(|origin| origin.origin());
         if origin.is_ok_and(|origin| origin == location.origin()) {

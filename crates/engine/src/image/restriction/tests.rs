@@ -44,7 +44,10 @@ async fn cached_image_is_inaccessible_by_digest_or_id() {
     }
     assert!(!allowed("bank/private:1", false).await);
     assert!(allowed("shop/web:1", true).await);
-    assert!(allowed(&format!("shop/web:1@{}", old.digest), true).await, "its tag has moved");
+    assert!(
+        allowed(&format!("shop/web:1@{}", old.digest), true).await,
+        "image should remain accessible after its tag moves"
+    );
     assert!(!store.image_has_blob("shop/web:1", None, &private.id).await.unwrap());
     assert!(store.image_has_blob("bank/private:1", None, &private.id).await.unwrap());
 }

@@ -1,4 +1,4 @@
-//! Archives made in memory, and a store in a folder that goes away with it.
+//! Test fixtures: in-memory archives and temporary stores.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tar::{EntryType, Header};
 use crate::image::digest::from_bytes;
 use crate::image::{ImageStore, LoadedImage, RegistryAccess};
 
-/// A tar that may break every rule: names and links are written as they are.
+/// Tar builder that writes names and link targets without validation.
 #[derive(Default)]
 pub(in crate::image) struct RawTar(Vec<u8>);
 
@@ -39,7 +39,7 @@ impl RawTar {
         self.entry(EntryType::Link, name, target, b"")
     }
 
-    /// A PAX header for the entry that comes next.
+    /// Appends a PAX header for the next entry.
     pub(in crate::image) fn pax(self, pairs: &[(&str, &[u8])]) -> Self {
         let mut records = Vec::new();
         for (key, value) in pairs {
@@ -73,7 +73,7 @@ impl RawTar {
     }
 }
 
-/// A header with the name as it is, owned by root.
+/// Creates a root-owned header without validating the name.
 pub(in crate::image) fn header(kind: EntryType, name: &str, link: &str, size: u64) -> Header {
     let mut header = Header::new_ustar();
     header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
@@ -88,7 +88,8 @@ pub(in crate::image) fn header(kind: EntryType, name: &str, link: &str, size: u6
     header
 }
 
-/// A docker archive of one image. `layers` pairs the uncompressed tar with what the archive holds.
+/// Builds a single-image Docker archive. Each element of `layers` pairs the uncompressed tar with the bytes stored in
+/// the archive.
 pub(in crate::image) fn docker_archive(tag: &str, layers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let diff_ids: Vec<String> = layers.iter().map(|(plain, _)| from_bytes(plain)).collect();
     let config = serde_json::json!({
@@ -109,7 +110,7 @@ pub(in crate::image) fn docker_archive(tag: &str, layers: &[(Vec<u8>, Vec<u8>)])
     archive.file("manifest.json", manifest.to_string().as_bytes()).finish()
 }
 
-/// A store that is deleted with the guard.
+/// Creates a store in a temporary directory.
 pub(in crate::image) async fn store() -> (tempfile::TempDir, ImageStore) {
     let dir = tempfile::tempdir().unwrap();
     let store =
@@ -117,13 +118,13 @@ pub(in crate::image) async fn store() -> (tempfile::TempDir, ImageStore) {
     (dir, store)
 }
 
-/// Loads an archive of one plain layer.
+/// Loads an image with one uncompressed layer.
 pub(in crate::image) async fn load(store: &ImageStore, tag: &str, layer: &[u8]) -> LoadedImage {
     let archive = docker_archive(tag, &[(layer.to_vec(), layer.to_vec())]);
     store.load(std::io::Cursor::new(archive)).await.unwrap().remove(0)
 }
 
-/// How many entries a folder has.
+/// Counts the entries in a directory.
 pub(in crate::image) fn count(dir: &Path) -> usize {
     std::fs::read_dir(dir).unwrap().count()
 }

@@ -1,4 +1,4 @@
-//! Checks the paths of a layer's entries before they are used on the disk. Pure.
+//! Validates layer entry paths before they are used on disk. Performs no I/O.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use crate::excerpt::excerpt;
 use crate::image::error::{ImageError, Result};
 
-/// The kernel's own limits on a path and on one name in it.
+/// Kernel limits on the length of a path and of a path component, in bytes.
 const MAX_PATH: usize = 4095;
 const MAX_NAME: usize = 255;
 
-/// A path relative to the layer's root, without `.`, `..` and a leading `/`. Without a name it is the root itself.
+/// Normalized path relative to the layer root, without `.`, `..` or a leading `/`. A path without a name refers to the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntryPath {
     parent: PathBuf,
@@ -20,26 +20,26 @@ pub(super) struct EntryPath {
 }
 
 impl EntryPath {
-    /// A leading `/` means the layer's root, as in every container engine; `..` is refused.
+    /// Parses an entry path, rejecting `..`. A leading `/` refers to the layer root, as in other container engines.
     pub(super) fn parse(raw: &[u8]) -> Result<Self> {
         let reject = |reason: &str| ImageError::UnsafeEntry {
             path: excerpt(raw),
             reason: reason.to_owned(),
         };
         if raw.len() > MAX_PATH {
-            return Err(reject("the path is longer than 4095 bytes"));
+            return Err(reject("path exceeds 4095 bytes"));
         }
         if raw.contains(&0) {
-            return Err(reject("the path holds a zero byte"));
+            return Err(reject("path contains a NUL byte"));
         }
         let mut parent = PathBuf::new();
         let mut name: Option<OsString> = None;
         for component in raw.split(|b| *b == b'/').filter(|c| !c.is_empty() && *c != b".") {
             if component == b".." {
-                return Err(reject("\"..\" could leave the layer"));
+                return Err(reject("\"..\" could escape the layer"));
             }
             if component.len() > MAX_NAME {
-                return Err(reject("a name in it is longer than 255 bytes"));
+                return Err(reject("path component exceeds 255 bytes"));
             }
             if let Some(previous) = name.replace(OsString::from_vec(component.to_vec())) {
                 parent.push(previous);
@@ -48,7 +48,7 @@ impl EntryPath {
         Ok(Self { parent, name })
     }
 
-    /// The folder above it, which is empty for an entry directly below the root.
+    /// Returns the parent directory, which is empty for top-level entries.
     pub(super) fn parent(&self) -> &Path {
         &self.parent
     }
@@ -57,7 +57,7 @@ impl EntryPath {
         self.name.as_deref()
     }
 
-    /// The whole path, empty for the root.
+    /// Returns the full path, which is empty for the root.
     pub(super) fn full_path(&self) -> PathBuf {
         match &self.name {
             Some(name) => self.parent.join(name),
@@ -65,22 +65,22 @@ impl EntryPath {
         }
     }
 
-    /// The folder above it as an entry path.
+    /// Returns the parent directory as an entry path.
     pub(super) fn parent_path(&self) -> Result<Self> {
         Self::parse(self.parent.as_os_str().as_bytes())
     }
 
-    /// Another name in the same folder; it must be a single, ordinary name.
+    /// Returns the path of `name` in the same directory. Fails unless `name` is a single normal component.
     pub(super) fn sibling(&self, name: &[u8]) -> Result<Self> {
         let mut sibling = Self::parse(name)?;
         if sibling.name.is_none() || !sibling.parent.as_os_str().is_empty() {
-            return Err(self.reject("the whiteout names nothing"));
+            return Err(self.reject("whiteout has no valid target"));
         }
         sibling.parent.clone_from(&self.parent);
         Ok(sibling)
     }
 
-    /// The error that refuses this entry.
+    /// Creates an [`ImageError::UnsafeEntry`] for this entry.
     pub(super) fn reject(&self, reason: &str) -> ImageError {
         ImageError::UnsafeEntry { path: self.to_string(), reason: reason.to_owned() }
     }

@@ -1,7 +1,7 @@
-//! Creates the files of a layer below one folder.
+//! Creates layer files confined to a root directory.
 //!
-//! Parent folders are opened with `openat2(RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)`, so no path can leave the folder, whatever
-//! symbolic links the archive contains. The last component is created and never followed.
+//! Parent directories are opened with `openat2(RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)`, so symlinks in the archive
+//! cannot be used to escape the root. The final path component is never followed.
 
 use std::ffi::{CString, OsStr};
 use std::fs::File;
@@ -24,10 +24,10 @@ use super::with_entry;
 use crate::image::error::{IoContext, Result};
 
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
-/// Bytes copied at a time.
+/// Copy buffer size in bytes.
 const CHUNK_SIZE: usize = 128 * 1024;
 
-/// Owner, mode, time and attributes of an entry.
+/// Owner, mode, mtime and extended attributes of an entry.
 #[derive(Debug)]
 pub(super) struct Meta {
     pub mode: u32,
@@ -37,7 +37,7 @@ pub(super) struct Meta {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// An entry that is neither a regular file nor a folder.
+/// Symlink or special file.
 pub(super) enum Node {
     Symlink(Vec<u8>),
     Fifo,
@@ -45,12 +45,12 @@ pub(super) enum Node {
     Block((u32, u32)),
 }
 
-/// The layer's folder. It keeps the parent that was used last open, because most archives are sorted by folder.
+/// Handle to a layer's root directory. Caches the most recent parent descriptor because most archives are sorted by directory.
 pub(super) struct LayerRoot {
     root: OwnedFd,
     last_parent: Option<(PathBuf, OwnedFd)>,
     chunk: Vec<u8>,
-    /// The number of folders that have no entry of their own.
+    /// Number of implicitly created directories.
     implicit_dirs: u64,
 }
 
@@ -58,21 +58,21 @@ impl LayerRoot {
     pub(super) fn open(dir: &Path) -> Result<Self> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let root = nix::fcntl::open(dir, flags, Mode::empty())
-            .context(|| format!("open layer folder {}", dir.display()))?;
+            .context(|| format!("open layer directory {}", dir.display()))?;
         Ok(Self { root, last_parent: None, chunk: vec![0; CHUNK_SIZE], implicit_dirs: 0 })
     }
 
-    /// The number of folders that were created for entries below them.
+    /// Returns the number of parent directories created implicitly.
     pub(super) fn implicit_dirs(&self) -> u64 {
         self.implicit_dirs
     }
 
-    /// Syncs everything that was written.
+    /// Flushes all writes to disk.
     pub(super) fn sync(&self) -> Result<()> {
-        syncfs(&self.root).context(|| "sync an unpacked layer".to_owned())
+        syncfs(&self.root).context(|| "sync the unpacked layer".to_owned())
     }
 
-    /// Creates a folder, or changes the metadata of an existing one.
+    /// Creates a directory or updates the metadata of an existing one.
     pub(super) fn create_dir(&mut self, path: &EntryPath, meta: &Meta) -> Result<()> {
         let Some((parent, name)) = self.locate(path, true)? else {
             return apply_metadata(&self.root, path, meta);
@@ -84,7 +84,7 @@ impl LayerRoot {
             Some(_) => {
                 with_entry(path, "replace", unlinkat(parent, name, UnlinkatFlags::NoRemoveDir))?;
                 with_entry(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?;
-                // The whiteout hid the folder of the layers below, so the new folder must hide their content too.
+                // The replaced whiteout hid the directory in lower layers, so the new directory must be opaque.
                 if existing.as_ref().is_some_and(is_whiteout) {
                     set_xattr(&open_dir(parent, name, path)?, OPAQUE_XATTR.as_bytes(), b"y", path)?;
                 }
@@ -93,7 +93,7 @@ impl LayerRoot {
         apply_metadata(&open_dir(parent, name, path)?, path, meta)
     }
 
-    /// Creates a regular file with this content.
+    /// Creates a regular file from `content`.
     pub(super) fn create_file(
         &mut self,
         path: &EntryPath,
@@ -115,20 +115,20 @@ impl LayerRoot {
             file.write_all(&chunk[..n]).context(|| format!("write layer entry \"{path}\""))?;
         }
         apply_metadata(&file, path, meta)?;
-        with_entry(path, "set the time of", futimens(&file, &meta.mtime, &meta.mtime))?;
+        with_entry(path, "set the mtime of", futimens(&file, &meta.mtime, &meta.mtime))?;
         self.chunk = chunk;
         Ok(())
     }
 
-    /// Creates a hard link to an earlier entry of the same layer. Symbolic links are not followed.
+    /// Creates a hard link to an earlier entry in the same layer, without following symlinks.
     pub(super) fn hard_link(&mut self, path: &EntryPath, target: &EntryPath) -> Result<()> {
         let Some(target_name) = target.name() else {
-            return Err(path.reject("it is a hard link to the root"));
+            return Err(path.reject("hard link targets the layer root"));
         };
         if path == target {
-            return Err(path.reject("it is a hard link to itself"));
+            return Err(path.reject("hard link targets itself"));
         }
-        let missing = || path.reject(&format!("its hard link's target \"{target}\" is not there"));
+        let missing = || path.reject(&format!("hard link target \"{target}\" does not exist"));
         let target_parent = match self.open_beneath(target.parent()) {
             Err(Errno::ENOENT) => return Err(missing()),
             other => check_resolved(target, other)?,
@@ -142,7 +142,7 @@ impl LayerRoot {
         with_entry(path, "link", link)
     }
 
-    /// Creates a symbolic link, a pipe or a device.
+    /// Creates a symlink, FIFO or device node.
     pub(super) fn node(&mut self, path: &EntryPath, meta: &Meta, node: &Node) -> Result<()> {
         let (parent, name) = self.remove_existing(path)?;
         let mode = Mode::from_bits_truncate(meta.mode);
@@ -169,22 +169,22 @@ impl LayerRoot {
         let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
         with_entry(path, "set the owner of", chown_result)?;
         if !matches!(node, Node::Symlink(_)) {
-            // No other process writes to this folder, so the name still refers to the new node.
+            // No other process writes to this directory, so the name still refers to the new node.
             let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
             with_entry(path, "set the mode of", chmod_result)?;
         }
         let nofollow = UtimensatFlags::NoFollowSymlink;
         with_entry(
             path,
-            "set the time of",
+            "set the mtime of",
             utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow),
         )
     }
 
-    /// Hides `path` of the layers below, but not an entry of this layer.
+    /// Hides `path` in lower layers without affecting entries in this layer.
     pub(super) fn whiteout(&mut self, path: &EntryPath) -> Result<()> {
         let Some((parent, name)) = self.locate(path, true)? else {
-            return Err(path.reject("the root cannot be removed"));
+            return Err(path.reject("whiteout targets the layer root"));
         };
         match stat(parent, name, path)? {
             None => {
@@ -196,14 +196,14 @@ impl LayerRoot {
         }
     }
 
-    /// Hides the content that the layers below have in this folder.
+    /// Marks a directory as opaque, hiding its contents in lower layers.
     pub(super) fn mark_opaque(&mut self, path: &EntryPath) -> Result<()> {
         let dir = check_resolved(path, self.create_beneath(&path.full_path()))?;
         let dir = open_dir(dir.as_fd(), OsStr::new("."), path)?;
         set_xattr(&dir, OPAQUE_XATTR.as_bytes(), b"y", path)
     }
 
-    /// Sets a folder's time, unless a later entry has replaced it.
+    /// Sets a directory's mtime, unless a later entry replaced the directory.
     pub(super) fn set_dir_time(&mut self, path: &EntryPath, mtime: TimeSpec) -> Result<()> {
         let result = match self.locate(path, false) {
             Ok(None) => futimens(&self.root, &mtime, &mtime),
@@ -214,17 +214,17 @@ impl LayerRoot {
         };
         match result {
             Err(Errno::ENOENT) => Ok(()),
-            other => with_entry(path, "set the time of", other),
+            other => with_entry(path, "set the mtime of", other),
         }
     }
 
-    /// Removes what has this path, and returns the open parent and the name.
+    /// Removes any existing entry at `path` and returns the parent descriptor and file name.
     fn remove_existing<'a>(
         &'a mut self,
         path: &'a EntryPath,
     ) -> Result<(BorrowedFd<'a>, &'a OsStr)> {
         let Some((parent, name)) = self.locate(path, true)? else {
-            return Err(path.reject("the root can only be a folder"));
+            return Err(path.reject("layer root must be a directory"));
         };
         let removed = match stat(parent, name, path)?.as_ref().map(kind) {
             None => Ok(()),
@@ -232,14 +232,12 @@ impl LayerRoot {
             Some(_) => unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
         };
         match removed {
-            Err(Errno::ENOTEMPTY) => {
-                Err(path.reject("it would replace a folder that is not empty"))
-            }
+            Err(Errno::ENOTEMPTY) => Err(path.reject("entry would replace a non-empty directory")),
             other => with_entry(path, "replace", other).map(|()| (parent, name)),
         }
     }
 
-    /// Opens the parent and returns it with the name. Returns `None` for the root.
+    /// Opens the parent directory and returns it with the file name. Returns `None` for the root.
     fn locate<'a>(
         &'a mut self,
         path: &'a EntryPath,
@@ -261,14 +259,14 @@ impl LayerRoot {
         Ok(Some((parent, name)))
     }
 
-    /// Opens a folder below the root.
+    /// Opens a directory under the root.
     fn open_beneath(&self, path: &Path) -> nix::Result<OwnedFd> {
         open_beneath(&self.root, path)
     }
 
-    /// Does the same and creates missing folders, which archives may leave out.
+    /// Like [`Self::open_beneath`], but creates missing directories, which archives may omit.
     fn create_beneath(&mut self, path: &Path) -> nix::Result<OwnedFd> {
-        // A path may have two thousand folders, and most of them are there: each entry may name the same ones.
+        // Search upward from the leaf: a path can have 2,000 components, and entries usually share existing ancestors.
         let (mut parent, mut missing) = (Err(Errno::ENOENT), Vec::new());
         for dir in path.ancestors() {
             parent = self.open_beneath(dir);
@@ -281,7 +279,7 @@ impl LayerRoot {
         for name in missing.into_iter().rev() {
             mkdirat(&parent, name, Mode::S_IRWXU)?;
             self.implicit_dirs += 1;
-            // The mode is set separately, so that the process's umask has no effect.
+            // Set the mode separately so that the umask does not apply.
             let mode = Mode::from_bits_truncate(0o755);
             fchmodat(&parent, name, mode, FchmodatFlags::FollowSymlink)?;
             parent = open_beneath(&parent, Path::new(name))?;
@@ -290,7 +288,7 @@ impl LayerRoot {
     }
 }
 
-/// Opens a folder below another one. Fails with `ELOOP` if the path has a symbolic link.
+/// Opens a directory under `parent`. Fails with `ELOOP` if the path contains a symlink.
 fn open_beneath(parent: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let resolve = ResolveFlag::RESOLVE_BENEATH
@@ -301,21 +299,21 @@ fn open_beneath(parent: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     openat2(parent, path, OpenHow::new().flags(flags).resolve(resolve))
 }
 
-/// Turns the error for a path that does not consist of folders into one about the entry.
+/// Maps path resolution errors (symlink, non-directory or mount point) to an unsafe entry error.
 fn check_resolved(path: &EntryPath, opened: nix::Result<OwnedFd>) -> Result<OwnedFd> {
     match opened {
         Err(Errno::ELOOP | Errno::ENOTDIR | Errno::EXDEV) => {
-            Err(path.reject("it is not reached through folders of this layer alone"))
+            Err(path.reject("path does not resolve through directories of this layer"))
         }
-        other => with_entry(path, "reach", other),
+        other => with_entry(path, "resolve", other),
     }
 }
 
-/// The metadata of a name. Symbolic links are not followed.
+/// Returns an entry's metadata without following symlinks.
 fn stat(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Option<FileStat>> {
     match fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
         Err(Errno::ENOENT) => Ok(None),
-        other => with_entry(path, "examine", other).map(Some),
+        other => with_entry(path, "stat", other).map(Some),
     }
 }
 
@@ -332,7 +330,7 @@ fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Ow
     with_entry(path, "open", openat(parent, name, flags, Mode::empty()))
 }
 
-/// Sets owner, mode and attributes. The owner comes first, because changing it removes setuid bits and capabilities.
+/// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears setuid bits and capabilities.
 fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
     let fd = fd.as_fd();
     let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
@@ -342,10 +340,11 @@ fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
 }
 
 fn set_xattr(fd: &impl AsFd, name: &[u8], value: &[u8], path: &EntryPath) -> Result<()> {
-    let name = CString::new(name).map_err(|_| path.reject("an attribute's name holds a zero"))?;
+    let name = CString::new(name)
+        .map_err(|_| path.reject("extended attribute name contains a NUL byte"))?;
     let raw = fd.as_fd().as_raw_fd();
-    // SAFETY: the descriptor is borrowed for the call, the name ends in a zero byte, and the value
-    // is valid for the length given with it; the kernel only reads both.
+    // SAFETY: the descriptor is borrowed for the call, `name` is NUL-terminated, and `value` is valid for the specified
+    // length. The kernel only reads from both buffers.
     let ret = unsafe { libc::fsetxattr(raw, name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
-    with_entry(path, "set an attribute of", Errno::result(ret).map(drop))
+    with_entry(path, "set an extended attribute on", Errno::result(ret).map(drop))
 }

@@ -1,4 +1,4 @@
-//! Hostile and ordinary layers. Needs root, as unpacking does: owners and devices are real.
+//! Unpack tests with malicious and well-formed layers. Requires root to set owners and create devices.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -13,7 +13,7 @@ use crate::image::error::{ImageError, Result};
 use crate::image::tests::fixture::{RawTar, header};
 use crate::removal;
 
-/// A layer's folder with a bystander beside it that no layer may touch.
+/// Layer directory next to a sentinel directory that unpacking must not modify.
 struct Fixture {
     dir: tempfile::TempDir,
     layer: PathBuf,
@@ -52,9 +52,9 @@ fn rejects_malicious_entries_without_escaping() {
     for (case, malicious) in [
         ("dot dot", tar().file("../outside/new", b"x")),
         ("dot dot inside", tar().file("a/../../outside/new", b"x")),
-        ("dot dot folder", tar().dir("../outside")),
+        ("dot dot directory", tar().dir("../outside")),
         ("symlinked parent", tar().symlink("link", outside).file("link/new", b"x")),
-        ("symlinked parent of a folder", tar().symlink("link", outside).dir("link/new")),
+        ("symlinked parent of a directory", tar().symlink("link", outside).dir("link/new")),
         ("symlinked parent, absolute", tar().symlink("link", "/tmp").file("link/new", b"x")),
         (
             "chain of symlinks",
@@ -66,12 +66,12 @@ fn rejects_malicious_entries_without_escaping() {
         ("whiteout outside", tar().symlink("l", outside).file("l/.wh.secret", b"")),
         ("opaque outside", tar().symlink("l", outside).file("l/.wh..wh..opq", b"")),
         ("whiteout of dot dot", tar().file("a/.wh...", b"")),
-        ("whiteout of nothing", tar().file("a/.wh.", b"")),
+        ("empty whiteout target", tar().file("a/.wh.", b"")),
         ("link in a symlink", tar().symlink("l", outside).file("f", b"").hard_link("l/f", "f")),
         ("file as a parent", tar().file("f", b"").file("f/x", b"")),
         ("a whiteout device", tar().entry(EntryType::Char, "dev", "", b"")),
-        ("a root that is a file", tar().file("/", b"")),
-        ("a full folder replaced", tar().file("d/f", b"").symlink("d", outside)),
+        ("root is a file", tar().file("/", b"")),
+        ("replace non-empty directory", tar().file("d/f", b"").symlink("d", outside)),
     ] {
         let fixture = Fixture::new();
         let error = fixture.unpack(malicious).expect_err(case);
@@ -109,7 +109,7 @@ fn rejects_conflicting_header_sizes() {
     let fixture = Fixture::new();
     let smuggle = RawTar::default().pax(&[("size", b"0")]).file("a", &[b'x'; 512]);
     let error = fixture.unpack(smuggle).unwrap_err();
-    assert!(error.to_string().contains("disagree"), "{error}");
+    assert!(error.to_string().contains("does not match header size"), "{error}");
     assert!(matches!(error, ImageError::UnsafeEntry { .. }));
 }
 
@@ -134,7 +134,7 @@ fn preserves_owner_mode_mtime_and_xattrs() {
     setuid.set_mode(0o4755);
     setuid.set_uid(7);
     setuid.set_gid(8);
-    // cap_net_raw=ep, in the kernel's own format.
+    // cap_net_raw=ep in the kernel's binary format.
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
     let tar = RawTar::default()
         .dir("bin/")
@@ -204,7 +204,7 @@ fn xattr(path: &std::path::Path, name: &str) -> Option<Vec<u8>> {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes()).unwrap();
     let name = std::ffi::CString::new(name).unwrap();
     let mut value = vec![0; 256];
-    // SAFETY: both names end in a zero byte and the buffer is as long as stated.
+    // SAFETY: both strings are NUL-terminated and the buffer is valid for the specified length.
     let length = unsafe {
         libc::lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len())
     };
@@ -218,13 +218,13 @@ fn rejects_long_path_with_short_error() {
     let name = "n".repeat(900 << 10);
     let long = RawTar::default().pax(&[("path", name.as_bytes())]).file("short", b"x");
     let error = fixture.unpack(long).unwrap_err().to_string();
-    assert!(error.contains("longer than 4095 bytes") && error.len() < 300, "{error}");
+    assert!(error.contains("exceeds 4095 bytes") && error.len() < 300, "{error}");
 }
 
 #[test]
 fn sparse_holes_are_charged_to_quota() {
     let fixture = Fixture::new();
-    // One block of data at the end of a hole of 1 GiB: half a kilobyte in the archive.
+    // A 1 GiB hole followed by one data block, which occupies only 512 bytes in the archive.
     let mut sparse = tar::Header::new_gnu();
     sparse.set_path("hole").unwrap();
     sparse.set_entry_type(EntryType::GNUSparse);
@@ -252,7 +252,7 @@ fn deep_shared_parents_unpack_quickly() {
     });
     let start = Instant::now();
     fixture.unpack(tar).unwrap();
-    // It took minutes.
+    // Regression check: this used to take minutes.
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     removal::remove(&fixture.layer).unwrap();
 }

@@ -34,7 +34,7 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
     packer.archive.into_inner()?.flush()
 }
 
-/// Returns whether a directory is on procfs or sysfs, whose files are not all readable and do not belong to the container.
+/// Returns whether a directory is on procfs or sysfs. These files do not belong to the container and are not all readable.
 fn is_kernel_state(directory: &Inode) -> bool {
     let kinds = [PROC_SUPER_MAGIC, SYSFS_MAGIC];
     fstatfs(directory).is_ok_and(|stat| kinds.contains(&stat.filesystem_type()))

@@ -1,5 +1,5 @@
-//! The small init process (`--init`): it is pid 1, runs the command as its child, passes signals on to it, reaps orphans, and
-//! ends with the command's exit code.
+//! Minimal init process for `--init`. Runs as PID 1, forwards signals to the command, reaps orphans, and exits with the
+//! command's exit code.
 
 use std::os::fd::RawFd;
 use std::ptr::with_exposed_provenance_mut;
@@ -13,23 +13,21 @@ use crate::shim::capabilities;
 use crate::shim::status::{NOT_EXECUTABLE, exit, report};
 use crate::wire::Failure;
 
-/// The command line that the container sees for this process.
+/// Command line that is visible in the container.
 const NAME: &[u8] = b"init";
-/// Added to a signal's number for the exit code of a process that it killed, as shells do.
+/// Offset added to the signal number to form the exit code of a killed process, following the shell convention.
 const SIGNAL_EXIT: i32 = 128;
-/// Index in `/proc/self/stat`, counted from the process's state, of the address where its arguments begin. The address of their
-/// end follows.
+/// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is `arg_end`.
 const ARGUMENTS_FIELD: usize = 45;
 
-/// Forks after this process was confined. Returns in the child, which goes on to execute the command. The parent becomes init and
-/// never returns.
+/// Forks after confinement. Returns in the child, which then executes the command. The parent becomes init and never returns.
 pub fn fork_command(status: RawFd) {
     let all = SigSet::all();
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
-    // SAFETY: this process has one thread.
+    // SAFETY: this process is single-threaded.
     match unsafe { nix::unistd::fork() } {
         Ok(ForkResult::Child) => {
-            // With a session of its own, signals of a terminal reach only the command's process group.
+            // Start a new session so that terminal signals reach only the command's process group.
             let _ = nix::unistd::setsid();
         }
         Ok(ForkResult::Parent { child }) => {
@@ -45,11 +43,10 @@ pub fn fork_command(status: RawFd) {
     }
 }
 
-/// Gives up what a process loses when it executes a command, which this one never does: descriptors of the setup, among them the
-/// host's root folder, and the capabilities of a user who is not root.
+/// Releases the resources that exec would normally drop, because init never calls exec: setup descriptors (including the
+/// host root directory) and, for non-root users, capabilities.
 fn release_resources() {
-    // SAFETY: this process does not use the descriptors any more. The status pipe must be closed for the shim to see that the
-    // command runs.
+    // SAFETY: the descriptors are no longer in use. Closing the status pipe signals to the shim that the command is running.
     unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
     if !nix::unistd::geteuid().is_root() {
         capabilities::drop_all();
@@ -57,18 +54,18 @@ fn release_resources() {
     let _ = nix::sys::prctl::set_dumpable(false);
 }
 
-/// Replaces this process's command line, which has folders of the host that the container must not see.
+/// Overwrites the command line, which contains host paths that must not be visible in the container.
 fn replace_arguments() {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name of the process comes before, in parentheses, and may hold any text.
+    // Skip the parenthesized process name, which can contain arbitrary characters.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
     let mut addresses = fields.split(' ').skip(ARGUMENTS_FIELD).map(|text| text.parse::<usize>());
     if let (Some(Ok(start)), Some(Ok(end))) = (addresses.next(), addresses.next())
         && start != 0
         && end > start + NAME.len()
     {
-        // SAFETY: the kernel gives the addresses of this process's arguments. The process may change them, and nothing in it
-        // reads them any more.
+        // SAFETY: the kernel reported this range as the process's argument area, which is writable and no longer read by
+        // any code in this process.
         let arguments = unsafe {
             slice::from_raw_parts_mut(with_exposed_provenance_mut::<u8>(start), end - start)
         };

@@ -1,12 +1,12 @@
-//! Compiles a system call filter from a user's profile, in the format of Docker's seccomp profiles. What is not supported is
-//! refused. Calls that the installed library does not know are left out, because profiles are written for more than one kernel.
+//! Compiles user-supplied seccomp profiles in Docker's format. Unsupported features are rejected. System calls unknown
+//! to the installed libseccomp are skipped because profiles target multiple kernel versions.
 
 use libseccomp::{
     ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall,
 };
 use serde::Deserialize;
 
-/// A profile, with a rule for each call and a default for all others.
+/// Seccomp profile: per-syscall rules and a default action.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Profile {
@@ -31,7 +31,7 @@ struct Architecture {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rule {
-    /// Older profiles have one name for each rule.
+    /// Single system call name, used by older profiles.
     #[serde(default)]
     name: String,
     #[serde(default)]
@@ -56,7 +56,7 @@ struct Argument {
     op: String,
 }
 
-/// The containers and hosts to which a rule applies.
+/// Condition that selects the containers and hosts a rule applies to.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
 struct Condition {
@@ -65,14 +65,14 @@ struct Condition {
     min_kernel: Option<String>,
 }
 
-/// The container and host on which the filter will run.
+/// Container and host properties used to evaluate conditions.
 pub struct Host<'a> {
     pub capabilities: &'a [String],
-    /// The release as in uname(2).
+    /// Kernel release, as reported by uname(2).
     pub kernel: &'a str,
 }
 
-/// Compiles the profile `text`.
+/// Compiles a JSON profile.
 pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
     let profile: Profile =
         serde_json::from_str(text).map_err(|e| format!("invalid profile: {e}"))?;
@@ -85,7 +85,7 @@ pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
     for rule in profile.syscalls.iter().flatten().filter(|rule| rule.applies(host)) {
         let action = action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
         let args = rule.args.iter().flatten().map(compare).collect::<Result<Vec<_>, _>>()?;
-        // The library refuses rules with the same action as the default.
+        // Skip rules that use the default action, which libseccomp rejects.
         if action == default {
             continue;
         }
@@ -93,7 +93,7 @@ pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
         for name in names {
             let Ok(call) = ScmpSyscall::from_name(name) else { continue };
             let result = context.add_rule_conditional(action, call, &args);
-            result.map_err(|error| format!("rule for {name}: {error}"))?;
+            result.map_err(|error| format!("invalid rule for {name}: {error}"))?;
         }
     }
     Ok(context)
@@ -118,14 +118,14 @@ fn compare(argument: &Argument) -> Result<ScmpArgCompare, String> {
     };
     match argument.index {
         0..6 => Ok(ScmpArgCompare::new(argument.index, op, datum)),
-        other => Err(format!("a call has no argument {other}: want 0 to 5")),
+        other => Err(format!("invalid argument index {other}: expected 0 to 5")),
     }
 }
 
-/// The architectures besides the host's own: those that the profile lists, or those in the map's entry for the host.
+/// Returns the additional architectures from the profile's `architectures` list and the host's `archMap` entry.
 fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, String> {
     let parse = |name: &String| {
-        name.parse::<ScmpArch>().map_err(|_| format!("architecture {name:?} is not known"))
+        name.parse::<ScmpArch>().map_err(|_| format!("unknown architecture {name:?}"))
     };
     let listed = profile.architectures.iter().flatten().map(parse);
     let mut all = listed.collect::<Result<Vec<_>, _>>()?;
@@ -147,7 +147,7 @@ impl Rule {
 }
 
 impl Condition {
-    /// Whether everything in the condition is true.
+    /// Returns whether all criteria match.
     fn matches_all(&self, host: &Host<'_>) -> bool {
         self.caps.iter().flatten().all(|name| host.capabilities.contains(name))
             && self
@@ -160,7 +160,7 @@ impl Condition {
                 .is_none_or(|minimum| version(host.kernel) >= version(minimum))
     }
 
-    /// Whether anything in the condition is true.
+    /// Returns whether any criterion matches.
     fn matches_any(&self, host: &Host<'_>) -> bool {
         self.caps.iter().flatten().any(|name| host.capabilities.contains(name))
             || self.arches.as_ref().is_some_and(|names| includes_host_arch(names))
@@ -171,7 +171,7 @@ impl Condition {
     }
 }
 
-/// Whether this host's architecture is among `names`, which are those of Go.
+/// Returns whether `names` contains the host architecture, using Go's naming.
 fn includes_host_arch(names: &[String]) -> bool {
     let host_arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -183,7 +183,7 @@ fn includes_host_arch(names: &[String]) -> bool {
     names.iter().any(|name| name == host_arch)
 }
 
-/// The first two numbers of a release: 4 and 8 in `4.8.0-52-generic`.
+/// Parses the major and minor version from a kernel release such as `4.8.0-52-generic`.
 fn version(text: &str) -> (u32, u32) {
     let mut numbers =
         text.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
@@ -223,7 +223,10 @@ mod tests {
             context.export_bpf(&file).unwrap();
             std::io::Seek::stream_position(&mut file).unwrap()
         };
-        assert!(size(plain.unwrap()) > size(admin.unwrap()), "the rule for clone is left out");
+        assert!(
+            size(plain.unwrap()) > size(admin.unwrap()),
+            "clone rule should be excluded with CAP_SYS_ADMIN"
+        );
     }
 
     #[test]
@@ -235,7 +238,7 @@ mod tests {
         let call = r#"{"names": ["read"], "action": "SCMP_ACT_KILL",
                        "args": [{"index": 7, "value": 1, "op": "SCMP_CMP_EQ"}]}"#;
         let profile = format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{call}]}}"#);
-        assert_eq!(error_for(&profile), "a call has no argument 7: want 0 to 5");
+        assert_eq!(error_for(&profile), "invalid argument index 7: expected 0 to 5");
     }
 
     #[test]

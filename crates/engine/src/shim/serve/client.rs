@@ -1,4 +1,4 @@
-//! A connection to the shim's socket: the client sends one line with a request and gets frames back. No call blocks.
+//! Non-blocking connection to the shim socket. The client sends a single-line request and receives a sequence of frames.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
@@ -13,24 +13,24 @@ use crate::shim::pipe::send_descriptors;
 use crate::state::ExitStatus;
 use crate::wire::{Failure, Kind, MAX_REQUEST, Request, ShimState, frame, header, json_frame};
 
-/// While so many bytes wait for the client, no more output of its command is read.
+/// Number of buffered bytes at which the shim stops reading output for the client.
 const MAX_PENDING: usize = 64 << 10;
 
-/// The longest wait for a client that does not read, after the container has ended.
+/// Write timeout for flushing to a slow client after the container exits.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a connection is for.
+/// Connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The request is not complete yet.
+    /// Reading the request.
     Requesting,
-    /// Gets the exit status when the container ends.
+    /// Waiting for the container's exit status.
     Waiting,
-    /// Gets what the container writes, and its exit status.
+    /// Receiving the container's output and exit status.
     Attached,
-    /// Gets the exit status of the command with this process id, and its output or streams.
+    /// Receiving the output or streams, and the exit status, of the command with this PID.
     Exec(Pid),
-    /// The answer is complete. The connection closes when all of it is sent.
+    /// The response is complete. The connection closes once it is flushed.
     Done,
 }
 
@@ -39,7 +39,7 @@ pub struct Client {
     pub role: Role,
     /// Whether the client has disconnected.
     pub disconnected: bool,
-    /// Whether the client wants nothing more of its command, which may go on without it.
+    /// Whether the client has detached from its command, which keeps running.
     pub detach_requested: bool,
     input: Vec<u8>,
     pending: Vec<u8>,
@@ -53,7 +53,7 @@ impl Client {
         Some(Self { stream, role, disconnected: false, detach_requested: false, input, pending })
     }
 
-    /// The events to poll for.
+    /// Returns the events to poll for.
     pub fn interest(&self) -> PollFlags {
         if self.pending.is_empty() {
             PollFlags::POLLIN
@@ -62,18 +62,18 @@ impl Client {
         }
     }
 
-    /// Whether more output may be read for this client.
+    /// Returns whether more output can be buffered for this client.
     pub fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_PENDING
     }
 
-    /// Whether the whole answer was sent.
+    /// Returns whether the entire response has been sent.
     pub fn finished(&self) -> bool {
         self.role == Role::Done && self.pending.is_empty()
     }
 
-    /// Reads from the client. Returns the request when its line is complete. Later reads only notice when the client lets go or
-    /// disconnects.
+    /// Reads from the client and returns the request once a full line is available. Subsequent reads only detect a
+    /// detach or disconnect.
     pub fn request(&mut self) -> Result<Option<Request>, Failure> {
         let mut buffer = [0; 4096];
         loop {
@@ -92,7 +92,7 @@ impl Client {
                 }
             }
             if self.input.len() > MAX_REQUEST {
-                return Err(failure("request is longer than 256 KiB"));
+                return Err(failure("request exceeds 256 KiB"));
             }
         }
         if self.role != Role::Requesting {
@@ -103,10 +103,10 @@ impl Client {
         self.role = Role::Done;
         serde_json::from_slice(&line[..end])
             .map(Some)
-            .map_err(|error| failure(format!("request not understood: {error}")))
+            .map_err(|error| failure(format!("invalid request: {error}")))
     }
 
-    /// Sends as much as the socket takes now.
+    /// Writes pending data until the socket would block.
     pub fn flush(&mut self) {
         while !self.pending.is_empty() {
             match self.stream.write(&self.pending) {
@@ -127,13 +127,13 @@ impl Client {
         self.flush();
     }
 
-    /// Answers that the request failed.
+    /// Sends an error response.
     pub fn fail(&mut self, failure: &Failure) {
         self.role = Role::Done;
         self.send(&json_frame(Kind::Error, failure));
     }
 
-    /// Answers that the request is done, or failed.
+    /// Sends a success or error response.
     pub fn send_result(&mut self, result: Result<(), Failure>) {
         match result {
             Ok(()) => {
@@ -144,21 +144,21 @@ impl Client {
         }
     }
 
-    /// Answers that the command runs, and sends copies of the descriptors of its streams.
+    /// Confirms that the command is running and sends its stream descriptors.
     pub fn confirm(&mut self, descriptors: &[RawFd]) {
         let response = frame(Kind::Ok, &[]);
-        // This is the first answer, so there is room for it unless the client has gone.
+        // This is the first frame, so the send can only fail if the client has disconnected.
         if send_descriptors(self.stream.as_raw_fd(), &response, descriptors).is_err() {
             self.disconnected = true;
         }
     }
 
-    /// Answers `State`.
+    /// Responds to a `State` request.
     pub fn send_state(&mut self, state: &ShimState) {
         self.send(&json_frame(Kind::State, state));
     }
 
-    /// Sends output of the command or the container.
+    /// Sends an output frame.
     pub fn output(&mut self, kind: Kind, bytes: &[u8]) {
         self.pending.extend_from_slice(&header(kind, bytes));
         self.send(bytes);
@@ -170,13 +170,13 @@ impl Client {
         self.send(&json_frame(Kind::Exit, status));
     }
 
-    /// Sends the container's exit status to a client that waits, before the shim ends.
+    /// Sends the container's exit status to a waiting client before the shim exits.
     pub fn send_final_exit(&mut self, status: &ExitStatus) {
         if !matches!(self.role, Role::Waiting | Role::Attached | Role::Exec(_)) {
             return;
         }
         self.send_exit(status);
-        // The last words of the container may still wait for a listener who is busy for a moment.
+        // Block briefly so that a slow client still receives the container's final output.
         if !self.pending.is_empty()
             && self.stream.set_nonblocking(false).is_ok()
             && self.stream.set_write_timeout(Some(FINAL_FLUSH_TIMEOUT)).is_ok()

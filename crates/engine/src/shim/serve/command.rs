@@ -1,4 +1,4 @@
-//! Commands that run beside the first process, and who reads what they write.
+//! Exec processes and the routing of their output.
 
 use std::fs::File;
 use std::io::Read;
@@ -17,24 +17,24 @@ use crate::shim::stdio::ParentStdio;
 use crate::state::ExitStatus;
 use crate::wire::{Failure, Kind, Streams};
 
-/// Most bytes of a failure that are read: the default capacity of a pipe.
+/// Maximum size of a failure report in bytes. Matches the default pipe capacity.
 const MAX_FAILURE_BYTES: u64 = 64 << 10;
 
-/// Who reads the output of a command.
+/// Consumer of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reader {
-    /// The shim, which sends it to the client in frames.
+    /// The shim reads the output and forwards it to the client in frames.
     Shim,
-    /// The client, which gets the descriptors when the command runs.
+    /// The client receives the descriptors and reads them directly.
     Client,
-    /// Nobody: the shim drops it, so that the command does not have to wait.
+    /// The shim discards the output so that the command does not block.
     Discard,
 }
 
-/// A command that has not been reaped yet.
+/// Exec process that has not been reaped.
 pub struct Command {
     pub pid: Pid,
-    /// The pipe for a failure. `None` after it was read.
+    /// Status pipe. `None` once it has been read.
     pub status: Option<OwnedFd>,
     pub streams: ParentStdio,
     pub reader: Reader,
@@ -46,20 +46,20 @@ impl Command {
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
-        // A process of the container may have got the other end, and never close it.
+        // A container process may have obtained the write end and could keep it open indefinitely.
         set_nonblocking(&status).ok()?;
         Some(Self { pid, status: Some(status), streams, reader })
     }
 
-    /// Whether the command runs, once that is known. Later calls return `None`.
+    /// Consumes the status pipe and returns whether the command started. Subsequent calls return `None`.
     fn take_status(&mut self) -> Option<Result<(), Failure>> {
         let mut text = String::new();
-        // The read ends with an error if the pipe is still open, and keeps what it has read before.
+        // The read fails if the pipe is still open, but retains the data read so far.
         let _ = File::from(self.status.take()?).take(MAX_FAILURE_BYTES).read_to_string(&mut text);
         Some(serde_json::from_str(&text).map_or(Ok(()), Err))
     }
 
-    /// Reads from the output with this index. Returns `None` at its end.
+    /// Reads from the output at index `output`. Returns `None` at EOF.
     fn read(&mut self, output: usize, buffer: &mut [u8]) -> Option<usize> {
         let count = read_some(self.streams.outputs[output].as_ref()?, buffer);
         if count.is_none() {
@@ -68,26 +68,26 @@ impl Command {
         count
     }
 
-    /// Ends the command because its client has gone.
+    /// Terminates the command after its client has disconnected.
     fn abandon(&mut self) {
         let signal = match self.reader {
             Reader::Shim => Signal::SIGKILL,
             Reader::Client => Signal::SIGHUP,
             Reader::Discard => return,
         };
-        // Without these, writing fails, and a terminal is closed.
+        // Closing the outputs causes writes to fail and hangs up a terminal.
         self.streams.outputs = [None, None];
-        // The command is the leader of a process group, with all processes that it has started.
+        // Signal the command's process group, which includes its descendants.
         for target in [Pid::from_raw(-self.pid.as_raw()), self.pid] {
             let _ = kill(target, signal);
-            // A process that is stopped gets the signal when it goes on.
+            // Resume stopped processes so that the signal is delivered.
             let _ = kill(target, Signal::SIGCONT);
         }
     }
 }
 
 impl Server {
-    /// Runs a command for a client, with streams of its own if these are given.
+    /// Spawns a command for a client, with dedicated streams if `streams` is set.
     pub(super) fn exec(&mut self, index: usize, kind: ExecKind<'_>, streams: Option<Streams>) {
         let client = &mut self.clients[index];
         if self.container.started_at.is_none() {
@@ -113,7 +113,7 @@ impl Server {
         }
     }
 
-    /// Tells the client whether its command runs. One that asked for streams gets them.
+    /// Reports the command's start result to its client, including the streams if requested.
     pub(super) fn command_status(&mut self, index: usize) {
         let command = &mut self.commands[index];
         let Some(result) = command.take_status() else { return };
@@ -125,7 +125,7 @@ impl Server {
                 (Ok(()), Reader::Client) => client.confirm(&command.streams.descriptors()),
             }
         }
-        // The command finds the end of its input only if nobody else can write to it.
+        // Close the shim's copy of stdin so that the command can receive EOF.
         command.streams.input = None;
     }
 
@@ -140,7 +140,7 @@ impl Server {
         }
     }
 
-    /// Drops the output of a client's command from now on.
+    /// Detaches a client from its command and discards further output.
     pub(super) fn detach_command(&mut self, client: usize) {
         let role = self.clients[client].role;
         for command in self.commands.iter_mut().filter(|c| role == Role::Exec(c.pid)) {
@@ -150,7 +150,7 @@ impl Server {
 
     pub(super) fn handle_command_exit(&mut self, index: usize, status: &ExitStatus) {
         self.command_status(index);
-        // Whoever else reads finds the rest in the pipe.
+        // Clients that read directly drain the pipe themselves.
         if self.commands[index].reader == Reader::Shim {
             for _ in 0..max_drain_reads(&self.commands[index].streams.outputs[0]) {
                 self.command_output(index, 0);
@@ -166,7 +166,7 @@ impl Server {
         }
     }
 
-    /// Ends the commands of clients that have disconnected.
+    /// Terminates the commands of disconnected clients.
     pub(super) fn kill_abandoned_commands(&mut self) {
         for client in self.clients.iter().filter(|client| client.disconnected) {
             for command in self.commands.iter_mut().filter(|c| client.role == Role::Exec(c.pid)) {

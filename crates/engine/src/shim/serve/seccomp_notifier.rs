@@ -1,11 +1,12 @@
-//! Opens sockets for programs of 32 bits. They may open one by `socketcall`, with the address family behind a pointer, which a
-//! system call filter cannot read. So the filter notifies the shim (seccomp_unotify(2)). The shim refuses the families that the
-//! filter refuses, and opens sockets of the others itself, in the caller's network namespace and with the caller's
-//! capabilities. It does not let the call continue, because another thread of the program could change the address family after
-//! the check.
+//! Emulates socket creation for 32-bit binaries using seccomp_unotify(2).
 //!
-//! A child of the shim opens each socket, one at a time. If a container opens many sockets, the child runs in the container's
-//! cgroup, so that no container uses more of the node than its limits allow.
+//! `socketcall` passes the address family by pointer, which a seccomp filter cannot inspect, so the filter notifies the
+//! shim. The shim denies the same families as the filter and creates allowed sockets itself, in the caller's network
+//! namespace and with the caller's capabilities. The original call is never resumed, because another thread could change
+//! the address family after the check.
+//!
+//! Sockets are created one at a time in a child of the shim. If a container exceeds a rate limit, the child joins the
+//! container's cgroup so that the work is charged against the container's resource limits.
 
 use std::fs::{self, File};
 use std::io;
@@ -27,19 +28,19 @@ use crate::shim::pipe::receive_descriptors;
 use crate::shim::status::exit;
 use crate::state::ExitStatus;
 
-/// Most filters at the same time: one for the container, and one for each command run in it.
+/// Maximum number of active listeners. The container and each exec process have one.
 const MAX_FILTERS: usize = 1024;
 
-/// Where the link of a filter's descriptor in `/proc` leads.
+/// Target of the `/proc/self/fd` link for a seccomp listener.
 const LISTENER_LINK: &str = "anon_inode:seccomp notify";
 
-/// Calls in a second for which the child stays in the shim's cgroup. Moving it to the container's takes tens of milliseconds,
-/// which only programs with more calls than this have to wait.
+/// Number of calls per second handled in the shim's cgroup. Joining the container's cgroup takes tens of milliseconds,
+/// so only callers above this rate incur the delay.
 const MAX_UNCHARGED_CALLS: u32 = 50;
 
-/// Answers the notifications of a container's filters.
+/// Handler for a container's seccomp user notifications.
 pub struct SeccompNotifier {
-    /// A process that loads a filter sends the filter's descriptor here.
+    /// Socket to which processes send their listener descriptor after loading a filter.
     pub registration: OwnedFd,
     inbox: OwnedFd,
     filters: Vec<Listener>,
@@ -47,14 +48,14 @@ pub struct SeccompNotifier {
     rate: RateLimiter,
 }
 
-/// Counts the calls in the present second.
+/// Fixed-window limiter for calls per second.
 struct RateLimiter {
     window_start: Instant,
     calls: u32,
 }
 
 impl RateLimiter {
-    /// Counts a call. Returns false if there were too many.
+    /// Records a call and returns whether it is within the limit.
     fn allows(&mut self, now: Instant) -> bool {
         if now.duration_since(self.window_start) >= Duration::from_secs(1) {
             *self = Self { window_start: now, calls: 0 };
@@ -64,7 +65,7 @@ impl RateLimiter {
     }
 }
 
-/// A call that a child is carrying out.
+/// Intercepted call that is being handled by a child process.
 struct PendingCall {
     process: Pid,
     listener: OwnedFd,
@@ -73,7 +74,7 @@ struct PendingCall {
 
 struct Listener {
     fd: OwnedFd,
-    /// Whether no process has the filter any more.
+    /// Whether the filter is no longer used by any process.
     closed: bool,
 }
 
@@ -86,18 +87,18 @@ impl SeccompNotifier {
         Ok(Self { registration, inbox, filters: Vec::new(), pending_call: None, rate })
     }
 
-    /// Descriptors to poll: the inbox, then the filters. While a call is being carried out, the filters wait.
+    /// Returns the descriptors to poll: the inbox, followed by the listeners. Listeners are omitted while a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let filters = self.filters.iter().filter(|_| self.pending_call.is_none());
         let filters = filters.map(|listener| &listener.fd);
         std::iter::once(&self.inbox).chain(filters).map(AsFd::as_fd)
     }
 
-    /// Handles an event of the descriptor with this index in [`Self::sources`].
+    /// Handles an event on the descriptor at `index` in [`Self::sources`].
     pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
         match index.checked_sub(1).and_then(|index| self.filters.get_mut(index)) {
             None => self.register(),
-            // The filter is polled again when the present call is done.
+            // The listener is polled again after the pending call completes.
             Some(_) if self.pending_call.is_some() => {}
             Some(listener) if events.contains(PollFlags::POLLIN) => match receive(&listener.fd) {
                 Ok(Some(call)) => {
@@ -111,7 +112,7 @@ impl SeccompNotifier {
         }
     }
 
-    /// Handles the end of a child. If it has not carried out its call, the caller gets the error.
+    /// Handles the exit of a child. If the child failed, returns the error to the intercepted caller.
     pub fn handle_child_exit(&mut self, process: Pid, status: &ExitStatus) {
         let Some(pending_call) =
             self.pending_call.take_if(|pending_call| pending_call.process == process)
@@ -129,7 +130,8 @@ impl SeccompNotifier {
         }
     }
 
-    /// Drops filters that have ended. Must not be called between [`Self::sources`] and [`Self::answer`], which use their indices.
+    /// Removes closed listeners. Must not be called between [`Self::sources`] and [`Self::handle_event`], which rely on
+    /// stable indices.
     pub fn cleanup(&mut self) {
         self.filters.retain(|listener| !listener.closed);
         self.filters.truncate(MAX_FILTERS);
@@ -141,42 +143,42 @@ impl SeccompNotifier {
     }
 }
 
-/// Whether this is the descriptor of a filter. A process of the container that gets hold of the socket can send anything. Asking
-/// the descriptor itself could take for ever.
+/// Returns whether `fd` is a seccomp listener. A container process that obtains the socket can send arbitrary
+/// descriptors, and querying such a descriptor directly could block indefinitely.
 fn is_listener(fd: &OwnedFd) -> bool {
     let target = fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     target.is_ok_and(|target| target.as_os_str() == LISTENER_LINK)
 }
 
-/// The arguments with which a program opens a socket.
+/// Arguments of an intercepted `socket` call.
 struct SocketArgs {
     family: libc::c_int,
     kind: libc::c_int,
     protocol: libc::c_int,
 }
 
-/// The next call that waits for an answer. Returns at once if there is none.
+/// Receives the next notification without blocking.
 fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
-    // Receiving waits for a call, and another copy of this descriptor may have got the one that was there.
+    // Poll first: the ioctl blocks, and a duplicate of this descriptor may have consumed the notification.
     let mut polled = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
     let _ = poll(&mut polled, PollTimeout::ZERO);
     if !polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLIN)) {
         return Ok(None);
     }
-    // SAFETY: the type has only numbers, for which zero is valid. The kernel requires them to be zero.
+    // SAFETY: the struct contains only integers, so all-zero is valid. The kernel requires it to be zeroed.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
-    // SAFETY: the kernel writes a call of exactly this type.
+    // SAFETY: this ioctl writes a `seccomp_notif`.
     let received =
         unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) };
     match Errno::result(received) {
         Ok(_) => Ok(Some(call)),
-        // The program has ended meanwhile.
+        // The caller has exited.
         Err(Errno::ENOENT | Errno::EINTR) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Has a child carry out the call. The child joins the cgroup of `charged`, if given.
+/// Handles the call in a child process, which joins the cgroup of `charged` if it is set.
 fn handle_call(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
@@ -192,7 +194,7 @@ fn spawn_handler(
     charged: Option<&Container>,
 ) -> nix::Result<PendingCall> {
     let copy = listener.try_clone().map_err(|e| errno(&e))?;
-    // SAFETY: this process has one thread, so the child may use the heap freely.
+    // SAFETY: this process is single-threaded, so the child can safely allocate.
     match unsafe { nix::unistd::fork() }? {
         ForkResult::Child => {
             let join =
@@ -200,12 +202,12 @@ fn spawn_handler(
             let result = charged
                 .map_or(Ok(()), join)
                 .map_err(|e| errno(&e))
-                // The memory may be a file on a server that does not answer, so the shim must not read it.
+                // Read in the child because the memory may be backed by a file on an unresponsive server.
                 .and_then(|()| read_request(listener, call))
                 .and_then(|request| {
                     inject_socket(listener, call, &request, &open_socket(call, &request)?)
                 });
-            // The exit code carries the error number, which is small enough.
+            // Return the errno as the exit code; all values fit.
             exit(result.map_or_else(|error| (error as i32).max(1), |()| 0))
         }
         ForkResult::Parent { child } => {
@@ -218,15 +220,15 @@ fn errno(error: &io::Error) -> Errno {
     Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
-/// Reads the arguments from the memory of the caller. An error if the address family is not allowed.
+/// Reads the arguments from the caller's memory. Fails if the address family is not allowed.
 fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<SocketArgs> {
     let mut bytes = [0; 12];
     let memory = File::open(format!("/proc/{}/mem", call.pid));
     memory
         .and_then(|memory| memory.read_exact_at(&mut bytes, call.data.args[1] & 0xffff_ffff))
         .map_err(|_| Errno::EFAULT)?;
-    // Another process may have got the id before its memory was opened.
-    // SAFETY: the kernel reads one number.
+    // Check that the PID was not reused before its memory was opened.
+    // SAFETY: this ioctl reads a single `u64`.
     let valid = unsafe {
         libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
     };
@@ -245,30 +247,30 @@ fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<S
     if allowed { Ok(request) } else { Err(Errno::EPERM) }
 }
 
-/// Opens the socket as the caller would. Changes this process for good.
+/// Creates the socket in the caller's namespaces and with its capabilities. Irreversibly modifies this process.
 fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<OwnedFd> {
     let status = fs::read_to_string(format!("/proc/{}/status", call.pid));
     let status = status.map_err(|_| Errno::ESRCH)?;
     let caps = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let caps = caps.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
-    // The id may be that of a thread, for which pidfd_open(2) fails, so the namespaces are opened by path.
+    // Open the namespaces by path because the ID may be a thread ID, which pidfd_open(2) rejects.
     let namespace = |kind: &str| File::open(format!("/proc/{}/ns/{kind}", call.pid));
     let network = namespace("net").map_err(|_| Errno::ESRCH)?;
     let users = namespace("user").map_err(|_| Errno::ESRCH)?;
     let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(|e| errno(&e));
     nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
-    // A process cannot enter the user namespace that it is in.
+    // Joining the current user namespace is an error.
     if inode(users.metadata())? != inode(fs::metadata("/proc/self/ns/user"))? {
         nix::sched::setns(users, CloneFlags::CLONE_NEWUSER)?;
     }
     capabilities::set(caps).map_err(|()| Errno::EPERM)?;
-    // SAFETY: plain numbers. The result is checked before it is owned.
+    // SAFETY: the call takes only integers, and the result is checked before use.
     let socket = unsafe { libc::socket(request.family, request.kind, request.protocol) };
-    // SAFETY: the descriptor is new, and nobody else owns it.
+    // SAFETY: the descriptor is newly created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(Errno::result(socket)?) })
 }
 
-/// Ends the call with the socket as its result.
+/// Completes the call by installing the socket in the caller's descriptor table.
 fn inject_socket(
     listener: &impl AsFd,
     call: &libc::seccomp_notif,
@@ -283,7 +285,7 @@ fn inject_socket(
         newfd_flags: (request.kind & libc::SOCK_CLOEXEC).unsigned_abs(),
     };
     let listener = listener.as_fd().as_raw_fd();
-    // SAFETY: the kernel reads an answer of exactly this type.
+    // SAFETY: this ioctl reads a `seccomp_notif_addfd`.
     let ret =
         unsafe { libc::ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const response) };
     Errno::result(ret).map(drop)
@@ -292,8 +294,8 @@ fn inject_socket(
 fn deny(listener: &OwnedFd, call: u64, error: Errno) {
     let mut response =
         libc::seccomp_notif_resp { id: call, val: 0, error: -(error as i32), flags: 0 };
-    // A program that has ended needs no answer.
-    // SAFETY: the kernel reads an answer of exactly this type.
+    // Errors are ignored because the caller may have exited.
+    // SAFETY: this ioctl reads a `seccomp_notif_resp`.
     unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) };
 }
 
@@ -305,7 +307,7 @@ mod tests {
     use crate::shim::pipe::{pipe, send_descriptors};
     use crate::shim::process::Confinement;
 
-    /// A filter that notifies of `getppid`, and allows all other calls.
+    /// Builds a filter that intercepts `getppid` and allows all other calls.
     fn confinement(notifier: &OwnedFd) -> Confinement {
         let instructions = [
             (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
@@ -336,7 +338,7 @@ mod tests {
         let caller = thread::spawn(move || {
             nix::sys::prctl::set_no_new_privs().unwrap();
             assert!(confinement.apply(|| Ok(())).is_ok());
-            // SAFETY: takes nothing.
+            // SAFETY: `getppid` takes no arguments.
             unsafe { libc::syscall(libc::SYS_getppid) }
         });
         wait_for_input(&notifier.inbox);

@@ -1,5 +1,5 @@
-//! The container's OCI runtime configuration. libcontainer validates it and runs its hooks, which read it from the bundle
-//! directory. It contains no mounts or devices: the shim creates those itself.
+//! OCI runtime configuration for a container. libcontainer validates it and runs its hooks, which read it from the
+//! bundle directory. Mounts and devices are omitted because the shim creates them directly.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,7 @@ impl Config {
         let rendered = render(plan, user, root);
         if !plan.hooks.is_empty() {
             fs::write(bundle.join("config.json"), rendered.to_string())
-                .map_err(|e| format!("write the OCI configuration: {e}"))?;
+                .map_err(|e| format!("failed to write OCI configuration: {e}"))?;
         }
         let spec: Spec = serde_json::from_value(rendered)
             .map_err(|e| format!("invalid OCI configuration: {e}"))?;
@@ -52,7 +52,7 @@ impl Config {
         self.run("createContainer", hooks.create_container().as_ref(), Pid::this(), &[])
     }
 
-    /// Runs the `startContainer` hooks. Called in the container, whose environment is the default for them.
+    /// Runs the `startContainer` hooks. Called in the container, with its environment as the default.
     pub fn run_start_hooks(&self, env: &[String]) -> Result<(), String> {
         let Some(hooks) = self.spec.hooks() else { return Ok(()) };
         self.run("startContainer", hooks.start_container().as_ref(), Pid::this(), env)
@@ -68,7 +68,7 @@ impl Config {
         let mut state = self.state.clone();
         state.pid = Some(container.as_raw());
         run_hooks(hooks, Some(&state), None, None, Some(&parse_env(env)))
-            .map_err(|e| format!("run a {stage} hook: {e}"))
+            .map_err(|e| format!("failed to run {stage} hook: {e}"))
     }
 }
 

@@ -1,13 +1,13 @@
-//! Copies the image's content at a mount's target into an empty volume: files, folders, links, pipes and devices with their
-//! owners, modes and times. Extended attributes are not copied.
+//! Copies the image content at a mount target into an empty volume. Files, directories, links, FIFOs and devices are
+//! copied with their owners, modes and timestamps, but not their extended attributes.
 //!
-//! Other containers may write to the volume at the same time. So the copy is made in a folder beside the volume's content,
-//! which no container sees, and its entries are moved in when it is complete. A folder of the node that serves as a volume is
-//! filled directly, because the folder around it belongs to somebody else. Both sides are reached through open folders, and no
-//! link is ever followed.
+//! Other containers may write to the volume concurrently, so the copy is staged in a sibling directory that containers
+//! cannot access, and its entries are moved into the volume when complete. Host directories used as volumes are
+//! populated directly, because their parent directory is not managed by the engine. All access uses directory
+//! descriptors, and symlinks are never followed.
 //!
-//! A lock on the volume makes sure that tasks which start together fill it once. An interrupted copy is made again, and a
-//! complete one is moved in by the next container.
+//! A lock on the volume ensures that concurrently starting tasks populate it only once. An interrupted copy is
+//! restarted; a completed copy is moved in by the next container.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -33,16 +33,16 @@ use pathrs::flags::OpenFlags;
 use crate::volume::DATA;
 use crate::{cgroup, removal};
 
-/// Folder beside the volume's content, for a copy that is being made.
+/// Staging directory for a copy in progress, next to the volume's data directory.
 const PARTIAL_DIR: &str = "_fill.partial";
-/// Folder beside the volume's content, for a complete copy whose entries are being moved in.
+/// Staging directory for a completed copy while its entries are moved into the volume.
 const COMPLETE_DIR: &str = "_fill";
 
-/// Why a volume could not be filled.
+/// Error returned when populating a volume fails.
 #[derive(Debug)]
 pub struct CopyError {
     pub reason: String,
-    /// Path of the file that failed, within the volume.
+    /// Path of the failed file, relative to the volume.
     pub file: PathBuf,
 }
 
@@ -52,7 +52,7 @@ impl From<String> for CopyError {
     }
 }
 
-/// Copies `target` within `root` into `volume` if that is empty. Does nothing if the image has no folder there.
+/// Copies `target` from `root` into `volume` if the volume is empty. Has no effect if `target` is not a directory in the image.
 pub fn fill(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> {
     let flags = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
     let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
@@ -63,22 +63,23 @@ pub fn fill(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> 
     let lock = lock_dir(parent)?;
     match open_dir(lock.as_fd(), Path::new(DATA)) {
         Ok(content) => fill_staged(parent, lock.as_fd(), &content, source),
-        // If something is mounted on the content, nothing can be moved into it from beside.
+        // Entries cannot be renamed across mounts if the data directory is a mount point.
         Err(Errno::EXDEV) => fill_directly(volume, source),
-        Err(error) => Err(format!("open {}: {error}", volume.display()).into()),
+        Err(error) => Err(format!("failed to open {}: {error}", volume.display()).into()),
     }
 }
 
-/// Waits for other shims that fill the same volume.
+/// Locks a directory, waiting for other shims that are populating the same volume.
 fn lock_dir(path: &Path) -> Result<Flock<File>, String> {
-    let open = File::open(path).map_err(|e| format!("open {}: {e}", path.display()))?;
+    let open = File::open(path).map_err(|e| format!("failed to open {}: {e}", path.display()))?;
     Flock::lock(open, FlockArg::LockExclusive)
-        .map_err(|(_, e)| format!("lock {}: {e}", path.display()))
+        .map_err(|(_, e)| format!("failed to lock {}: {e}", path.display()))
 }
 
 fn fill_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError> {
     let lock = lock_dir(volume)?;
-    let content = lock.try_clone().map_err(|e| format!("open {}: {e}", volume.display()))?;
+    let content =
+        lock.try_clone().map_err(|e| format!("failed to open {}: {e}", volume.display()))?;
     let content = OwnedFd::from(content);
     match source {
         Some(from) if list_dir(&content)?.is_empty() => TreeCopy::new(from, content).copy(),
@@ -102,47 +103,49 @@ fn fill_staged(
             return copy_dir_metadata(content, &stat_dir(&from)?, Path::new(""));
         }
         discard(&partial)?;
-        fs::create_dir(&partial).map_err(|e| format!("make {}: {e}", partial.display()))?;
+        fs::create_dir(&partial)
+            .map_err(|e| format!("failed to create {}: {e}", partial.display()))?;
         let to = open_dir(parent_fd, Path::new(PARTIAL_DIR))
-            .map_err(|e| format!("open {}: {e}", partial.display()))?;
+            .map_err(|e| format!("failed to open {}: {e}", partial.display()))?;
         if let Err(err) = TreeCopy::new(from, to).copy() {
-            // An incomplete copy may have filled the disk.
+            // Free the space used by the incomplete copy, which may have filled the disk.
             let _ = discard(&partial);
             return Err(err);
         }
         fs::rename(&partial, &complete)
-            .map_err(|e| format!("rename {}: {e}", partial.display()))?;
+            .map_err(|e| format!("failed to rename {}: {e}", partial.display()))?;
     }
     let copy = open_dir(parent_fd, Path::new(COMPLETE_DIR))
-        .map_err(|e| format!("open {}: {e}", complete.display()))?;
+        .map_err(|e| format!("failed to open {}: {e}", complete.display()))?;
     let stat = stat_dir(&copy)?;
     for name in list_dir(&copy)? {
-        move_in(&copy, content, &name).map_err(|e| format!("place {}: {e}", name.display()))?;
+        move_in(&copy, content, &name)
+            .map_err(|e| format!("failed to move {}: {e}", name.display()))?;
     }
     copy_dir_metadata(content, &stat, Path::new(""))?;
     Ok(discard(&complete)?)
 }
 
-/// Moves an entry into the volume, unless a container has made one with the same name meanwhile.
+/// Moves an entry into the volume unless a container has already created one with the same name.
 fn move_in(copy: &OwnedFd, content: &OwnedFd, name: &OsStr) -> nix::Result<()> {
     match renameat2(copy, name, content, name, RenameFlags::RENAME_NOREPLACE) {
         Err(Errno::EEXIST) => Ok(()),
-        // Some file systems do not support the flag.
+        // Some filesystems do not support `RENAME_NOREPLACE`.
         Err(Errno::EINVAL) => renameat(copy, name, content, name),
         other => other,
     }
 }
 
-/// Removes a folder beside the volume's content, where no container can write.
+/// Removes a staging directory. Containers cannot write to it.
 fn discard(path: &Path) -> Result<(), String> {
-    removal::remove(path).map_err(|e| format!("remove {}: {e}", path.display()))
+    removal::remove(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
 }
 
-/// Copies a folder with everything in it.
+/// Recursive directory copy.
 struct TreeCopy {
     from: OwnedFd,
     to: OwnedFd,
-    /// By device and inode, the name under which a file with several links was copied first.
+    /// First copied path of each hard-linked file, keyed by device and inode.
     first_names: RefCell<HashMap<(u64, u64), PathBuf>>,
 }
 
@@ -151,7 +154,7 @@ impl TreeCopy {
         Self { from, to, first_names: RefCell::default() }
     }
 
-    /// Copies everything, and gives the copy's folder the owner, mode and times of the original.
+    /// Copies the tree, including the owner, mode and timestamps of its root.
     fn copy(&self) -> Result<(), CopyError> {
         let mut dirs = vec![PathBuf::new()];
         let mut next = 0;
@@ -159,7 +162,7 @@ impl TreeCopy {
             dirs.extend(self.copy_dir(&path)?);
             next += 1;
         }
-        // A folder's time changes while it is filled, so it is set last.
+        // Set directory metadata last, because adding entries updates the timestamps.
         for path in dirs.iter().rev() {
             let (from, to) = self.open_pair(path)?;
             copy_dir_metadata(&to, &stat_dir(&from)?, path)?;
@@ -167,7 +170,7 @@ impl TreeCopy {
         Ok(())
     }
 
-    /// Copies the entries of one folder. Returns the folders among them, which are still empty.
+    /// Copies a directory's entries and returns its subdirectories, which are created empty.
     fn copy_dir(&self, path: &Path) -> Result<Vec<PathBuf>, CopyError> {
         let (from, to) = self.open_pair(path)?;
         let mut dirs = Vec::new();
@@ -184,8 +187,8 @@ impl TreeCopy {
         Ok(dirs)
     }
 
-    /// Links a file that was copied under another name already. Returns false if it was not. With a copy for each link, a large
-    /// file with many links would fill any disk.
+    /// Creates a hard link if the file was already copied under another name, and returns whether it did. Copying each
+    /// link separately would allow a large file with many links to fill the disk.
     fn link(&self, from: BorrowedFd<'_>, to: BorrowedFd<'_>, path: &Path) -> io::Result<bool> {
         let name = path.file_name().unwrap_or_default();
         let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
@@ -204,13 +207,14 @@ impl TreeCopy {
 
     fn open_pair(&self, path: &Path) -> Result<(OwnedFd, OwnedFd), CopyError> {
         let open = |root: &OwnedFd| open_dir(root.as_fd(), path);
-        open(&self.from)
-            .and_then(|from| Ok((from, open(&self.to)?)))
-            .map_err(|e| CopyError { reason: format!("open a folder: {e}"), file: path.to_owned() })
+        open(&self.from).and_then(|from| Ok((from, open(&self.to)?))).map_err(|e| CopyError {
+            reason: format!("failed to open directory: {e}"),
+            file: path.to_owned(),
+        })
     }
 }
 
-/// Opens a folder beneath `root` without following links or leaving the mount.
+/// Opens a directory under `root` without following symlinks or crossing mounts.
 fn open_dir(root: BorrowedFd<'_>, path: &Path) -> nix::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let resolve = ResolveFlag::RESOLVE_BENEATH
@@ -225,11 +229,11 @@ fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, String> {
     let entries = fs::read_dir(format!("/proc/self/fd/{}/", dir.as_raw_fd()));
     entries
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
-        .map_err(|e| format!("list folder: {e}"))
+        .map_err(|e| format!("failed to list directory: {e}"))
 }
 
-/// Copies an entry, which must not exist at the target. Returns whether it is a folder: folders are made empty, and belong to
-/// root until they are filled.
+/// Copies an entry that must not exist at the destination. Returns `true` for directories, which are created empty and
+/// remain root-owned until populated.
 fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
     let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
     let kind = SFlag::from_bits_truncate(meta.st_mode & SFlag::S_IFMT.bits());
@@ -240,16 +244,16 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Res
         }
         SFlag::S_IFREG => return copy_file(from, to, name, &meta).map(|()| false),
         SFlag::S_IFLNK => symlinkat(readlinkat(from, name)?.as_os_str(), to, name)?,
-        // Without device rules, an image could bring devices that its container is not allowed to make.
+        // Without cgroup device rules, an image could supply devices that the container is not allowed to create.
         SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::supports_device_limits() => return Ok(false),
         SFlag::S_IFIFO | SFlag::S_IFCHR | SFlag::S_IFBLK => {
-            // The mode is given here, because changing it later would follow a link that has taken the name.
+            // Set the mode at creation, because a later chmod could follow a symlink that replaced the node.
             let old_umask = umask(Mode::empty());
             let result = mknodat(to, name, kind, mode(&meta), meta.st_rdev);
             umask(old_umask);
             result?;
         }
-        // Sockets are not copied: they are of no use without their listener.
+        // Skip sockets, which are useless without their listener.
         _ => return Ok(false),
     }
     let (uid, gid) = owner(&meta);
@@ -274,17 +278,17 @@ fn copy_file(
 }
 
 fn stat_dir(dir: &OwnedFd) -> Result<FileStat, String> {
-    fstat(dir).map_err(|e| format!("examine a folder: {e}"))
+    fstat(dir).map_err(|e| format!("failed to stat directory: {e}"))
 }
 
 fn copy_dir_metadata(dir: &OwnedFd, stat: &FileStat, path: &Path) -> Result<(), CopyError> {
     set_metadata(dir, stat).map_err(|e| {
-        let reason = format!("set owner, mode and times of a folder: {e}");
+        let reason = format!("failed to set directory metadata: {e}");
         CopyError { reason, file: path.to_owned() }
     })
 }
 
-/// The owner comes first, because changing it clears set-user-id bits.
+/// Copies the owner, mode and timestamps. The owner is set first because `chown` clears setuid bits.
 fn set_metadata(file: &impl AsFd, stat: &FileStat) -> nix::Result<()> {
     let (uid, gid) = owner(stat);
     fchown(file, uid, gid)?;
@@ -307,7 +311,7 @@ mod tests {
 
     use super::*;
 
-    /// An image's root with files at `/data`, an empty volume, and something of the host's.
+    /// Image root with files in `/data`, an empty volume and a host directory.
     struct Fixture {
         dir: tempfile::TempDir,
     }
@@ -341,7 +345,7 @@ mod tests {
             fs::read_to_string(self.path(name)).ok()
         }
 
-        /// Nothing but the volume's content is left in its folder.
+        /// Asserts that only the data directory remains in the volume.
         fn assert_no_staging_dirs(&self) {
             assert_eq!(fs::read_dir(self.path("volume")).unwrap().count(), 1);
         }
@@ -425,7 +429,7 @@ mod tests {
         fs::write(fixture.path("volume/_fill.partial/file"), "ha").unwrap();
         fixture.fill().unwrap();
         assert_eq!(fixture.read("volume/_data/file").unwrap(), "new");
-        // The same crash, later: one entry was moved, one was not.
+        // Simulate a later crash, after only some entries were moved.
         fs::create_dir(fixture.path("volume/_fill")).unwrap();
         fs::rename(fixture.path("volume/_data/sub"), fixture.path("volume/_fill/sub")).unwrap();
         fixture.fill().unwrap();

@@ -1,6 +1,7 @@
-//! The first process of a container, from the fork to the execution of its command.
+//! Lifecycle of a container's first process, from fork to exec.
 //!
-//! The process builds the container's filesystem, enters it, and waits for the start. It writes failures to the status pipe.
+//! The process builds and enters the container filesystem, then waits for the start request. Failures are written to the
+//! status pipe.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
@@ -23,7 +24,7 @@ use crate::shim::{capabilities, failure, terminal};
 use crate::wire::Failure;
 use crate::{apparmor, profile};
 
-/// The inputs of the first process.
+/// Configuration of the first process.
 pub struct FirstProcess<'a> {
     pub plan: &'a Plan,
     pub config: &'a Config,
@@ -35,7 +36,7 @@ pub struct FirstProcess<'a> {
     pub confinement: Confinement,
     /// The user namespace, if the container has one.
     pub entry: Option<Entry>,
-    /// The pipe for failures. Executing the command closes it.
+    /// Status pipe for reporting failures. Closed on exec.
     pub status: RawFd,
     /// The shim connects to this socket to start the container.
     pub start: UnixListener,
@@ -69,7 +70,7 @@ impl FirstProcess<'_> {
             .and_then(|_| dup2_stdin(stdin))
             .and_then(|()| dup2_stdout(stdout))
             .and_then(|()| dup2_stderr(stderr))
-            .map_err(|e| format!("set up the standard streams: {e}"))?;
+            .map_err(|e| format!("failed to set up standard streams: {e}"))?;
         namespaces::enter(self.plan)?;
         namespaces::set_hostname(self.plan)?;
         let filesystem = Filesystem::new(self.plan, self.root)?;
@@ -84,7 +85,7 @@ impl FirstProcess<'_> {
         let workdir = filesystem.create_workdir().map_err(failure)?;
         if self.plan.no_new_privileges {
             nix::sys::prctl::set_no_new_privs()
-                .map_err(|e| failure(format!("set no_new_privs: {e}")))?;
+                .map_err(|e| failure(format!("failed to set no_new_privs: {e}")))?;
         }
         self.config.run_create_hooks().and_then(|()| filesystem.enter()).map_err(failure)?;
         if let Some(profile) = &self.plan.apparmor {
@@ -97,10 +98,10 @@ impl FirstProcess<'_> {
         process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
         self.plan.ulimits.iter().try_for_each(process::set_limit)?;
-        // With a user namespace, the user changes after that has been entered.
+        // With a user namespace, the user is changed only after entering the namespace.
         if self.entry.is_some() { User::root().apply() } else { self.user.apply() }?;
         // Changing the user clears the effective capabilities, which the confinement still needs.
-        capabilities::set(caps).map_err(|()| failure("restore the effective capabilities"))
+        capabilities::set(caps).map_err(|()| failure("failed to restore effective capabilities"))
     }
 
     /// Replaces the standard streams that must be files of the container.
@@ -109,12 +110,13 @@ impl FirstProcess<'_> {
             terminal::allocate(size, self.plan.to_host_id(self.user.uid))?;
             // In a bind mount of the host's /dev, this mount could propagate to the host's console.
             if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
-                dev::bind_console().map_err(|e| failure(format!("mount /dev/console: {e}")))?;
+                dev::bind_console()
+                    .map_err(|e| failure(format!("failed to mount /dev/console: {e}")))?;
             }
         } else if StandardStreams::from_plan(self.plan) == StandardStreams::Output {
             File::open("/dev/null")
                 .and_then(|null| Ok(dup2_stdin(null)?))
-                .map_err(|e| failure(format!("open /dev/null: {e}")))?;
+                .map_err(|e| failure(format!("failed to open /dev/null: {e}")))?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl AsRawFd for Channel {
     }
 }
 
-/// The forked process, as its parent sees it.
+/// Handle to the forked process.
 pub struct Child {
     pub pid: Pid,
     pub channel: Channel,
@@ -48,7 +48,7 @@ pub struct Child {
 /// Forks a process that runs `body` and exits with its result. The calling process must be single-threaded.
 pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, String> {
     let (parent_end, child_end) =
-        UnixStream::pair().map_err(|e| format!("create a socket pair: {e}"))?;
+        UnixStream::pair().map_err(|e| format!("failed to create socket pair: {e}"))?;
     // Other processes in a shared PID namespace must not reach the host through the child's entries in /proc.
     nix::sys::prctl::set_dumpable(false).map_err(|e| format!("prctl: {e}"))?;
     let namespace = ChildPidNamespace::set(&plan.pid)?;
@@ -66,7 +66,7 @@ pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, St
     let attach = || crate::cgroup::running::attach(plan, pid.as_raw());
     let released = namespace
         .reset()
-        .and_then(|()| attach().map_err(|e| format!("apply cgroup limits: {e}")))
+        .and_then(|()| attach().map_err(|e| format!("failed to apply cgroup limits: {e}")))
         .and_then(|()| channel.notify());
     if released.is_err() {
         let _ = kill(pid, Signal::SIGKILL).and_then(|()| waitpid(pid, None));
@@ -74,10 +74,10 @@ pub fn spawn(plan: &Plan, body: impl FnOnce(Channel) -> i32) -> Result<Child, St
     released.map(|()| Child { pid, channel })
 }
 
-/// Closes all file descriptors except the standard streams and `kept`.
+/// Closes all file descriptors except the standard streams and `keep`.
 ///
-/// Close-on-exec is not enough for directories of the host: the kernel resolves the working directory, the command and its
-/// interpreter earlier, and an image can make those paths start with `/proc/self/fd`. The caller must be a child of [`spawn`],
+/// Close-on-exec is not sufficient for host directories: the kernel resolves the working directory, the command and its
+/// interpreter earlier, and an image can point those paths at `/proc/self/fd`. The caller must be a child of [`spawn`],
 /// which exits without dropping the owners of the closed descriptors.
 pub fn close_descriptors_except(keep: &[RawFd]) {
     let mut keep = keep.to_vec();

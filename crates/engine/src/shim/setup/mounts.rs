@@ -1,14 +1,15 @@
-//! Builds a container's filesystem in its own mount namespace, and makes it the root of the calling process.
+//! Builds a container's filesystem in its own mount namespace, and sets it as the root of the calling process.
 //!
-//! This is the only code that mounts anything in a container, for its first process and for `cp` in a stopped container alike.
+//! This is the only code that mounts anything in a container, for both its main process and `cp` in a stopped container.
 //! The image and the volumes are untrusted, and other containers can change shared volumes concurrently. Every target is
-//! therefore resolved beneath the root to a file descriptor, the location of that descriptor is checked, and the mount is
-//! attached to the descriptor. No path in the container is passed to the kernel while the host's filesystem is reachable.
+//! therefore resolved beneath the root to a file descriptor, the location of that descriptor is checked, and the mount
+//! is attached to the descriptor. No path in the container is passed to the kernel while the host's filesystem is
+//! reachable.
 //!
 //! - [`system`]: procfs, sysfs, cgroups, and the masked and read-only paths.
 //! - [`dev`]: `/dev` and its device nodes.
 //! - [`requested`]: bind mounts, volumes, tmpfs mounts, secrets, and the generated files in `/etc`.
-//! - [`place`]: path resolution, and the rules for mount targets.
+//! - [`paths`]: path resolution, and the rules for mount targets.
 
 pub mod dev;
 mod paths;
@@ -30,7 +31,7 @@ use crate::shim::open_tree::{self, set_read_only};
 pub struct Filesystem<'a> {
     plan: &'a Plan,
     root: Root,
-    /// The tmpfs that holds the cgroup v1 hierarchies. It stays writable until all mount points exist.
+    /// The tmpfs that holds the cgroup v1 hierarchies. It remains writable until all mount points exist.
     cgroup_tmpfs: Option<OwnedFd>,
 }
 
@@ -38,7 +39,7 @@ impl<'a> Filesystem<'a> {
     /// Mounts `/proc`, `/dev` and `/sys` in the root filesystem at `root`. The calling process must be in the container's
     /// namespaces, because the kernel binds these filesystems to the namespaces of the process that mounts them.
     pub fn new(plan: &'a Plan, root: &Path) -> Result<Self, String> {
-        let root = Root::open(root).map_err(|e| format!("open root: {e}"))?;
+        let root = Root::open(root).map_err(|e| format!("failed to open root filesystem: {e}"))?;
         paths::check_image(&root)?;
         system::mount_proc(&root)?;
         dev::create(plan, &root)?;
@@ -50,7 +51,7 @@ impl<'a> Filesystem<'a> {
     pub fn write_sysctls(&self) -> Result<(), String> {
         let write = |(name, value): (&String, &String)| {
             system::write_sysctl(&self.root, name, value)
-                .map_err(|e| format!("set sysctl {name} to {value:?}: {e}"))
+                .map_err(|e| format!("failed to set sysctl {name} to {value:?}: {e}"))
         };
         self.plan.sysctls.iter().try_for_each(write)
     }
@@ -59,9 +60,9 @@ impl<'a> Filesystem<'a> {
     pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), String> {
         let set_propagation = |kind| {
             open_tree::set_flags(&self.root, kind)
-                .map_err(|e| format!("set the root's propagation: {e}"))
+                .map_err(|e| format!("failed to set root mount propagation: {e}"))
         };
-        // A recursive bind mount of a host directory above the root must not copy the root, whose /proc is not masked yet.
+        // A recursive bind mount of a host directory above the root must not copy the root, because its /proc is not masked yet.
         set_propagation(MsFlags::MS_UNBINDABLE)?;
         requested::mount_all(self.plan, &self.root, sources)?;
         set_propagation(MsFlags::MS_PRIVATE)
@@ -85,24 +86,25 @@ impl<'a> Filesystem<'a> {
         path.map_err(|_| format!("working directory {workdir} resolves to invalid UTF-8"))
     }
 
-    /// Applies the masked and read-only paths, makes the filesystem the root of this mount namespace, and detaches the host's.
+    /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's root.
     pub fn enter(self) -> Result<(), String> {
         if !self.plan.system_paths {
             system::restrict(&self.root, self.cgroup_tmpfs.as_ref())?;
         }
         if self.plan.read_only {
-            set_read_only(&self.root).map_err(|e| format!("make the root read-only: {e}"))?;
+            set_read_only(&self.root)
+                .map_err(|e| format!("failed to remount root filesystem read-only: {e}"))?;
         }
         // This stacks the old root on top of the new one, so it needs no directory in the image (pivot_root(2)).
         nix::unistd::fchdir(&self.root)
             .and_then(|()| nix::unistd::pivot_root(".", "."))
             .and_then(|()| umount2(".", MntFlags::MNT_DETACH))
             .and_then(|()| nix::unistd::chdir("/"))
-            .map_err(|e| format!("pivot_root: {e}"))?;
+            .map_err(|e| format!("pivot_root failed: {e}"))?;
         if self.plan.shared_sources().next().is_some() {
             // As in Docker, a container with a shared bind mount has a shared root.
             mount(None::<&str>, "/", None::<&str>, MsFlags::MS_SHARED, None::<&str>)
-                .map_err(|e| format!("make the root a shared mount: {e}"))?;
+                .map_err(|e| format!("failed to set root mount propagation to shared: {e}"))?;
         }
         Ok(())
     }

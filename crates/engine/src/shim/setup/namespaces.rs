@@ -8,21 +8,22 @@ use nix::sched::{CloneFlags, setns, unshare};
 use crate::plan::Plan;
 use crate::spec::{NetworkMode, Sharing};
 
-/// Holds the original PID namespace of a process whose children are created in another one.
+/// The original PID namespace of a process that creates its children in another namespace.
 pub struct ChildPidNamespace(File);
 
 impl ChildPidNamespace {
     /// Selects the PID namespace of the children of this process.
     pub fn set(sharing: &Sharing) -> Result<Self, String> {
-        let original =
-            File::open("/proc/self/ns/pid").map_err(|e| format!("open PID namespace: {e}"))?;
+        let original = File::open("/proc/self/ns/pid")
+            .map_err(|e| format!("failed to open PID namespace: {e}"))?;
         switch("pid", CloneFlags::CLONE_NEWPID, sharing)?;
         Ok(Self(original))
     }
 
-    /// Creates later children, such as hooks, in the original namespace again.
+    /// Restores the original namespace for subsequent children, such as hooks.
     pub fn reset(self) -> Result<(), String> {
-        setns(self.0, CloneFlags::CLONE_NEWPID).map_err(|e| format!("reset PID namespace: {e}"))
+        setns(self.0, CloneFlags::CLONE_NEWPID)
+            .map_err(|e| format!("failed to reset PID namespace: {e}"))
     }
 }
 
@@ -42,8 +43,8 @@ pub fn list(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
     ]
 }
 
-/// Moves this process into the namespaces returned by [`of`]. It must already be in the container's cgroup, which becomes the
-/// root of a new cgroup namespace.
+/// Moves this process into the namespaces returned by [`list`]. It must already be in the container's cgroup, which
+/// becomes the root of a new cgroup namespace.
 pub fn enter(plan: &Plan) -> Result<(), String> {
     list(plan).iter().try_for_each(|(name, flag, sharing)| switch(name, *flag, sharing))
 }
@@ -53,19 +54,21 @@ pub fn set_hostname(plan: &Plan) -> Result<(), String> {
     if plan.uts != Sharing::Private {
         return Ok(());
     }
-    nix::unistd::sethostname(&plan.hostname).map_err(|e| format!("set the hostname: {e}"))?;
+    nix::unistd::sethostname(&plan.hostname).map_err(|e| format!("failed to set hostname: {e}"))?;
     let Some(domain) = &plan.domainname else { return Ok(()) };
     // SAFETY: the kernel reads `len` bytes, which is the length of the string.
     let result = unsafe { libc::setdomainname(domain.as_ptr().cast(), domain.len()) };
-    Errno::result(result).map(drop).map_err(|e| format!("set the domain name: {e}"))
+    Errno::result(result).map(drop).map_err(|e| format!("failed to set domain name: {e}"))
 }
 
 fn switch(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), String> {
     match sharing {
         Sharing::Host => Ok(()),
-        Sharing::Private => unshare(flag).map_err(|e| format!("create the {name} namespace: {e}")),
+        Sharing::Private => {
+            unshare(flag).map_err(|e| format!("failed to create {name} namespace: {e}"))
+        }
         Sharing::Other(path) => File::open(path)
             .and_then(|namespace| Ok(setns(namespace, flag)?))
-            .map_err(|e| format!("join the {name} namespace {}: {e}", path.display())),
+            .map_err(|e| format!("failed to join {name} namespace {}: {e}", path.display())),
     }
 }

@@ -1,4 +1,4 @@
-//! Mounts the container's root file system in the shim's mount namespace.
+//! Mounts the container's root filesystem in the shim's mount namespace.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -11,24 +11,25 @@ use crate::plan::Plan;
 use crate::shim::open_tree::{Attributes, Tree};
 use crate::shim::user_namespace::UserNamespace;
 
-/// Most bytes of mount options. The kernel takes one page, and needs a little of it.
+/// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
 const MAX_OPTIONS_LEN: usize = 4000;
 
-/// Mounts the layers and the writable folder at `run/rootfs`. The overlay is `volatile`, because what a container writes
-/// outside of volumes need not survive a crash of the node.
+/// Mounts the layers and the writable directory at `run/rootfs`. The overlay is `volatile` because data outside volumes
+/// need not survive a node crash.
 pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<PathBuf, String> {
     let target = run.join("rootfs");
     let (upper, work) = (plan.dir.join("upper"), plan.dir.join("work"));
     for dir in [&target, &upper, &work] {
-        fs::create_dir_all(dir).map_err(|e| format!("make {}: {e}", dir.display()))?;
+        fs::create_dir_all(dir)
+            .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
     }
     if plan.layers.is_empty() {
         bind(&upper, &target)?;
         return Ok(target);
     }
-    // A volatile overlay leaves this folder behind, and refuses to be mounted again while it exists.
+    // A volatile overlay leaves this marker directory behind and cannot be remounted while it exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
-    // The upper folder becomes the container's root folder, so it needs the mode and owner of the image's.
+    // The upper directory becomes the container's root, so it must have the mode and owner of the image's root.
     copy_root_metadata(plan, &upper);
     let (mut parent, lowers) = lower_dirs(&plan.layers);
     if let Some(userns) = userns {
@@ -42,10 +43,11 @@ pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<
     if options.len() > MAX_OPTIONS_LEN {
         return Err(format!("image has too many layers to mount: {}", plan.layers.len()));
     }
-    let previous_dir = std::env::current_dir().map_err(|e| format!("current directory: {e}"))?;
+    let previous_dir =
+        std::env::current_dir().map_err(|e| format!("failed to get current directory: {e}"))?;
     if let Some(parent) = parent {
         std::env::set_current_dir(&parent)
-            .map_err(|e| format!("enter {}: {e}", parent.display()))?;
+            .map_err(|e| format!("failed to change directory to {}: {e}", parent.display()))?;
     }
     let result = sys_mount(
         Some("overlay"),
@@ -55,13 +57,14 @@ pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<
         MsFlags::MS_NODEV,
         Some(options.as_str()),
     );
-    std::env::set_current_dir(previous_dir).map_err(|e| format!("current directory: {e}"))?;
-    result.map_err(|e| format!("mount root file system: {e}"))?;
+    std::env::set_current_dir(previous_dir)
+        .map_err(|e| format!("failed to restore current directory: {e}"))?;
+    result.map_err(|e| format!("failed to mount root filesystem: {e}"))?;
     Ok(target)
 }
 
-/// The layers for the option `lowerdir`, topmost first. If they have a common parent, the paths are relative to it, because the
-/// length of all options is limited.
+/// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are relative to the parent, if
+/// any, because the length of the mount options is limited.
 fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
     let ancestor = layers[0].ancestors().skip(1).find(|dir| {
         !dir.as_os_str().is_empty() && layers.iter().all(|layer| layer.starts_with(dir))
@@ -78,7 +81,7 @@ fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
     (parent.map(Path::to_owned), names.join(":"))
 }
 
-/// Escapes the letters in a path that have a meaning in overlay's options.
+/// Escapes characters that are special in overlayfs mount options.
 fn escape_path(path: &Path) -> Result<String, String> {
     let text = path.to_str().ok_or_else(|| format!("path is not UTF-8: {}", path.display()))?;
     let mut out = String::with_capacity(text.len());
@@ -91,13 +94,13 @@ fn escape_path(path: &Path) -> Result<String, String> {
     Ok(out)
 }
 
-/// Mounts the folder of all layers a second time, with the container's ids.
+/// Creates an ID-mapped mount of the layers' parent directory.
 fn map_layers(
     parent: Option<&Path>,
     run: &Path,
     userns: &UserNamespace,
 ) -> Result<PathBuf, String> {
-    let parent = parent.ok_or("its layers have no folder in common")?;
+    let parent = parent.ok_or("image layers have no common parent directory")?;
     let target = run.join("layers");
     fs::create_dir_all(&target)
         .and_then(|()| {
@@ -106,7 +109,7 @@ fn map_layers(
                 Attributes { private: true, user_namespace: users, ..Attributes::default() };
             Tree::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
         })
-        .map_err(|e| format!("map the ids of {}: {e}", parent.display()))?;
+        .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", parent.display()))?;
     Ok(target)
 }
 
@@ -123,7 +126,7 @@ fn bind(source: &Path, target: &Path) -> Result<(), String> {
     let flags = libc::MOUNT_ATTR_NODEV;
     Tree::open(source, false, Attributes { flags, private: true, user_namespace: None })
         .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
-        .map_err(|e| format!("bind {}: {e}", source.display()))
+        .map_err(|e| format!("failed to bind-mount {}: {e}", source.display()))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Secrets and configs. They are read from the shim's standard input and kept on a read-only tmpfs in the shim's mount
-//! namespace. So they are never on a disk, and go with the container.
+//! Secrets and configs, which are read from the shim's stdin and stored on a read-only tmpfs in the shim's mount
+//! namespace. They are never written to disk and are discarded with the container.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{BufRead, Write};
@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use crate::plan::{CANCEL_MARKER, FileHeader, Plan};
 use crate::spec::SecretEnv;
 
-/// Most bytes in one file. The cluster's own limits are far below.
+/// Maximum file size in bytes. The cluster's limits are much lower.
 const MAX_FILE_SIZE: usize = 16 << 20;
 
 /// A file on the tmpfs.
@@ -26,28 +26,30 @@ pub struct SecretFile {
 /// Reads the secret variables, which precede the files.
 pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
     let mut line = Zeroizing::new(String::new());
-    input.read_line(&mut line).map_err(|e| format!("read secret variables: {e}"))?;
+    input.read_line(&mut line).map_err(|e| format!("failed to read secret variables: {e}"))?;
     // The parser's error could quote a value.
-    let env = serde_json::from_str(&line).map_err(|_| "read secret variables: invalid JSON")?;
+    let env =
+        serde_json::from_str(&line).map_err(|_| "failed to read secret variables: invalid JSON")?;
     Ok(SecretEnv(Zeroizing::new(env)))
 }
 
-/// Reads files until the input ends, which is also the sign that the container's surroundings are there. Without any, nothing is
-/// mounted.
+/// Reads files until EOF, which also signals that the container's environment is ready. The tmpfs is only mounted if
+/// there is at least one file.
 pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<SecretFile>, String> {
     let mut files = Vec::new();
     let dir = run.join("files");
     loop {
         let mut line = String::new();
-        let read = input.read_line(&mut line).map_err(|e| format!("read secrets: {e}"))?;
+        let read =
+            input.read_line(&mut line).map_err(|e| format!("failed to read secrets: {e}"))?;
         if read == 0 {
             break;
         }
         if line.as_bytes() == CANCEL_MARKER {
-            return Err("called off".to_owned());
+            return Err("setup canceled".to_owned());
         }
         let mut header: FileHeader =
-            serde_json::from_str(&line).map_err(|e| format!("read secrets: {e}"))?;
+            serde_json::from_str(&line).map_err(|e| format!("failed to read secrets: {e}"))?;
         (header.uid, header.gid) = (plan.to_host_id(header.uid), plan.to_host_id(header.gid));
         if header.len > MAX_FILE_SIZE {
             return Err(format!("file for {} is larger than 16 MiB", header.target.display()));
@@ -56,10 +58,10 @@ pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<Sec
             mount_tmpfs(&dir)?;
         }
         let mut data = Zeroizing::new(vec![0; header.len]);
-        input.read_exact(&mut data).map_err(|e| format!("read secrets: {e}"))?;
+        input.read_exact(&mut data).map_err(|e| format!("failed to read secrets: {e}"))?;
         let path = dir.join(files.len().to_string());
         write(&path, &header, &data)
-            .map_err(|e| format!("place file for {}: {e}", header.target.display()))?;
+            .map_err(|e| format!("failed to write file for {}: {e}", header.target.display()))?;
         files.push(SecretFile { target: header.target, source: path });
     }
     if !files.is_empty() {
@@ -80,17 +82,18 @@ fn flags() -> MsFlags {
 }
 
 fn mount_tmpfs(dir: &Path) -> Result<(), String> {
-    fs::create_dir_all(dir).map_err(|e| format!("make {}: {e}", dir.display()))?;
+    fs::create_dir_all(dir)
+        .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
     let mount =
         |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), flags(), Some(options));
-    // Kernels before 6.4 do not know `noswap`.
+    // `noswap` requires Linux 6.4.
     mount("mode=0700,noswap")
         .or_else(|_| mount("mode=0700"))
-        .map_err(|e| format!("mount tmpfs for secrets: {e}"))
+        .map_err(|e| format!("failed to mount tmpfs for secrets: {e}"))
 }
 
 fn remount_read_only(dir: &Path) -> Result<(), String> {
     let flags = flags() | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
     sys_mount(None::<&str>, dir, None::<&str>, flags, None::<&str>)
-        .map_err(|e| format!("make secrets read-only: {e}"))
+        .map_err(|e| format!("failed to remount secrets read-only: {e}"))
 }

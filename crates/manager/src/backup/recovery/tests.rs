@@ -18,7 +18,7 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-/// A cluster of three managers and a worker.
+/// Returns a cluster with three managers and one worker.
 async fn view() -> View {
     let store = Store::standalone();
     let root = Root::generate("c1", now()).unwrap();
@@ -70,7 +70,7 @@ fn new_manager(node_id: &str) -> NewManager {
     NewManager { node_id: node_id.into(), hostname: "new".into(), addr: "127.0.0.1:1".into() }
 }
 
-/// The recovered state, as a manager started on it has it.
+/// Starts a manager on the recovered state and returns it with its view.
 async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
     let config = ManagerConfig {
         credentials: Credentials::new(identity),
@@ -111,10 +111,13 @@ async fn restores_snapshot_on_new_node() {
         .map(|n| n.id.as_str())
         .collect();
     assert_eq!(managers, ["n9"]);
-    assert!(view.get::<Node>("m2").unwrap().was_manager, "its old certificate is refused");
+    assert!(
+        view.get::<Node>("m2").unwrap().was_manager,
+        "old manager certificate should be rejected"
+    );
     assert!(!view.get::<Node>("w1").unwrap().was_manager);
     manager.shutdown().await;
-    // What is left of that one can be recovered in its turn, long after its certificates are old.
+    // The restored state can be recovered again, even after its certificates expire.
     let recovered = RecoveredState::from_dir(&target, &DATA_KEY.into()).unwrap();
     assert_eq!(recovered.node_id.as_deref(), Some("n9"));
     let second_target = dir.path().join("again");

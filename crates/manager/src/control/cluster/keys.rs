@@ -1,5 +1,4 @@
-//! The keys of the managers: the unlock key of autolock, and the recovery key of snapshots. Only these calls give keys to
-//! operators.
+//! Manager keys: the autolock unlock key and the snapshot recovery key. These are the only RPCs that return the keys.
 
 use std::time::Duration;
 
@@ -10,9 +9,9 @@ use swarm_ca::{CaError, RecoveryKey, UnlockKey};
 use crate::control::context::{ControlContext, stored_cluster};
 use crate::error::ApiError;
 
-/// Shorter intervals would keep a large cluster busy with copies.
+/// Minimum snapshot interval. Shorter intervals would overload a large cluster.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Each snapshot is as large as the whole state.
+/// Maximum number of retained snapshots. Each contains the full state.
 const MAX_RETENTION: u32 = 1000;
 
 pub async fn get_unlock_key(
@@ -36,7 +35,7 @@ pub async fn get_recovery_key(
     Ok(GetRecoveryKeyResponse { recovery_key: key.ok_or_else(missing)?.to_string() })
 }
 
-/// Makes the keys that the new settings and the request ask for.
+/// Generates or clears keys as required by the updated spec and the request.
 pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
     let autolock = cluster.spec.as_ref().is_some_and(|s| s.autolock);
     if request.rotate_unlock_key && !autolock {
@@ -48,7 +47,7 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         keys.unlock_key.clear();
     } else if keys.unlock_key.is_empty() || request.rotate_unlock_key {
         keys.unlock_key = UnlockKey::generate().map_err(internal_error)?.bytes().to_vec();
-        // An unlock key that somebody else knows may have opened the data keys too.
+        // A leaked unlock key may also have exposed the data keys.
         new_data_keys = true;
     }
     if new_data_keys {
@@ -64,20 +63,20 @@ fn internal_error(error: CaError) -> ApiError {
     ApiError::Internal(error.to_string())
 }
 
-/// Refuses an interval or a number that is out of range.
+/// Validates the automatic snapshot interval and retention count.
 pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
     let Some(settings) = &spec.auto_snapshots else { return Ok(()) };
     let interval = settings.interval.as_ref().map(to_std).unwrap_or_default();
     if !interval.is_zero() && interval < MIN_INTERVAL {
         return Err(ApiError::Invalid(format!(
-            "the interval of automatic snapshots must be at least {} or 0 for none, not {}",
+            "automatic snapshot interval must be at least {} or 0 to disable, got {}",
             duration::format(MIN_INTERVAL),
             duration::format(interval)
         )));
     }
     if !(1..=MAX_RETENTION).contains(&settings.keep) {
         return Err(ApiError::Invalid(format!(
-            "the number of automatic snapshots kept must be between 1 and {MAX_RETENTION}, not {}",
+            "automatic snapshot retention must be between 1 and {MAX_RETENTION}, got {}",
             settings.keep
         )));
     }

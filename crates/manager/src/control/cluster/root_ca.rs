@@ -1,4 +1,4 @@
-//! The beginning of a root rotation; it goes on in `identity::root_rotation`.
+//! Starts a root CA rotation, which `identity::root_rotation` completes.
 
 use swarm_api::*;
 use swarm_ca::Root;
@@ -16,8 +16,12 @@ pub async fn rotate(
     let now = context.clock.now();
     let provided = match (request.certificate_pem.as_str(), request.key_pem.as_str()) {
         ("", "") => None,
-        (_, "") => return Err(ApiError::Invalid("a CA certificate needs its CA key".into())),
-        ("", _) => return Err(ApiError::Invalid("a CA key needs its CA certificate".into())),
+        (_, "") => {
+            return Err(ApiError::Invalid("a CA certificate requires the matching CA key".into()));
+        }
+        ("", _) => {
+            return Err(ApiError::Invalid("a CA key requires the matching CA certificate".into()));
+        }
         (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid)?),
     };
     let cluster = context

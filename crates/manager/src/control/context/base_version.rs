@@ -1,5 +1,5 @@
-//! Whether an update is based on what is wanted now. The cluster itself writes to what users have made: where it is, how it
-//! does. Who has seen an object before such a write, and what is wanted of it has not changed since, may update it.
+//! Optimistic concurrency control for user updates. The cluster also writes to user objects, for example to record
+//! placement and status. Such writes do not invalidate a client's version as long as the spec is unchanged.
 
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret, Service, Version};
@@ -7,9 +7,9 @@ use swarm_raft_store::{Store, View};
 
 use super::ControlContext;
 
-/// An object that users update.
+/// An object with a user-editable spec.
 pub trait Updatable: Stored {
-    /// Whether the same is wanted of both.
+    /// Returns whether both objects have the same spec.
     fn has_same_spec(&self, other: &Self) -> bool;
 }
 
@@ -26,8 +26,8 @@ macro_rules! impl_updatable {
 impl_updatable!(Cluster, Config, Network, Node, Secret, Service);
 
 impl ControlContext {
-    /// Makes the write of `object` fail if what is wanted of it has changed since `version`, which the client saw. `view` is
-    /// that of the transaction that writes it.
+    /// Causes the write of `object` to fail if its spec has changed since the client read `version`. `view` must belong
+    /// to the writing transaction.
     pub fn expect_version<T: Updatable>(
         &self,
         view: &View,
@@ -45,12 +45,12 @@ impl ControlContext {
     }
 }
 
-/// False also if too much has been written since to tell.
+/// Returns whether the spec is unchanged since `base_version`. Returns false if that history is no longer available.
 fn is_current<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> bool {
     if base_version == stored.version() {
         return true;
     }
-    // A transaction sees also what is still on its way to the disks, and is in no commit yet.
+    // A transaction also includes pending writes that are not committed yet.
     let committed = store.view();
     let committed =
         committed.get::<T>(stored.id()).filter(|existing| existing.has_same_spec(stored));
@@ -63,7 +63,7 @@ fn is_current<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> boo
         for change in &commit.changes {
             let new = change.object::<T>().filter(|new| new.id() == stored.id());
             let Some(new) = new else { continue };
-            // The client cannot have seen what was not there.
+            // An object created after the base version cannot have been read by the client.
             if !change.old::<T>().is_some_and(|old| old.has_same_spec(new)) {
                 return false;
             }

@@ -1,5 +1,5 @@
-//! While the leader's disk is full, nothing is written that makes the cluster's state larger: the room that is left is for
-//! removals and for records that must go on.
+//! Rejects writes that grow the cluster state while the leader's disk is full. The remaining space is reserved for
+//! removals and essential records.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service};
@@ -8,12 +8,12 @@ use swarm_raft_store::{Transaction, View};
 use super::ControlContext;
 use crate::error::ApiError;
 
-/// Bytes by which something may grow all the same: a drained node or a service without replicas says a
-/// little more than before, and frees much.
+/// Permitted growth in bytes. Draining a node or scaling a service to zero slightly enlarges the object but frees much
+/// more space.
 const GROWTH_ALLOWANCE: usize = 4 << 10;
 
 impl ControlContext {
-    /// Refuses a transaction that adds something, or asks for more tasks, if there is no room for it.
+    /// Rejects a transaction that adds data or replicas if disk space is insufficient.
     pub(super) fn check_growth(&self, tx: &Transaction) -> Result<(), ApiError> {
         let mut services = tx.changes::<Service>();
         let grows = services.any(|(before, after)| after.map(replicas) > before.map(replicas));
@@ -31,12 +31,12 @@ impl ControlContext {
         let location =
             node.map_or("the leader".into(), |node| format!("manager {}", node.hostname()));
         let message =
-            format!("{}; what is there can still be removed", shortage.with_location(&location));
+            format!("{}; existing objects can still be removed", shortage.with_location(&location));
         Err(ApiError::InsufficientSpace(message))
     }
 }
 
-/// How many tasks it wants at a time; 0 where that depends on the nodes.
+/// Returns the desired number of concurrent tasks, or 0 for global modes.
 fn replicas(service: &Service) -> u64 {
     match service.mode() {
         Mode::Replicated(mode) => mode.replicas,

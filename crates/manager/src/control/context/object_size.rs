@@ -1,4 +1,4 @@
-//! Applies one size limit to the specs of all objects, whichever call writes them.
+//! Enforces a common spec size limit for all object kinds and RPCs.
 
 use prost::Message;
 use swarm_api::limits::OBJECT_BYTES;
@@ -28,8 +28,8 @@ fn check_kind<T: Stored, S: Message>(
         if bytes > OBJECT_BYTES && bytes > size(before) {
             let (noun, name) = (T::NOUN, after.map_or("", T::name));
             return Err(ApiError::Invalid(format!(
-                "{noun} {name}: its spec has {bytes} bytes including labels, more than the \
-                 {OBJECT_BYTES} allowed"
+                "{noun} {name}: spec is {bytes} bytes including labels, which exceeds the limit \
+                 of {OBJECT_BYTES}"
             )));
         }
     }

@@ -1,4 +1,4 @@
-//! Makes the changes of a dry run in a copy of the cluster, by the functions that make them otherwise: the same rules apply.
+//! Applies dry-run changes to a copy of the cluster through the regular handlers, so that the same validation applies.
 
 use swarm_api::simulate_change_request::Change;
 use swarm_api::*;
@@ -7,16 +7,16 @@ use crate::control::context::ControlContext;
 use crate::control::{config, network, secret, service};
 use crate::error::ApiError;
 
-/// Whose tasks a change affects.
+/// Services or node affected by a change.
 pub enum Affected {
     Services(Vec<String>),
     Node(String),
 }
 
-/// What came of a change.
+/// Result of applying a change.
 pub struct ApplyResult {
     pub affected: Affected,
-    /// Of several changes: ids of the services that were already as their updates ask for.
+    /// For a batch, the IDs of services that already match the requested spec.
     pub unchanged_services: Vec<String>,
 }
 
@@ -26,12 +26,12 @@ impl From<Affected> for ApplyResult {
     }
 }
 
-/// The change of a request, which must have one.
+/// Returns the request's change, or an error if it is missing.
 pub fn require_change(change: Option<Change>) -> Result<Change, ApiError> {
-    change.ok_or_else(|| ApiError::Invalid("no change is named".into()))
+    change.ok_or_else(|| ApiError::Invalid("no change specified".into()))
 }
 
-/// Makes the change in the cluster of `context`, which is a copy.
+/// Applies `change` to the simulated cluster in `context`.
 pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResult, ApiError> {
     match change {
         Change::Batch(batch) => {
@@ -58,7 +58,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
     }
 }
 
-/// Makes first what services use, then changes all services at once.
+/// Applies changes to dependencies first, then all service changes in one batch.
 async fn apply_all(
     context: &ControlContext,
     changes: Vec<Change>,
@@ -83,7 +83,7 @@ async fn apply_all(
     Ok(ApplyResult { affected: Affected::Services(ids), unchanged_services })
 }
 
-/// Makes one change. Returns the service whose tasks it affects.
+/// Applies a single change and returns the ID of the affected service, if any.
 async fn apply_one(context: &ControlContext, change: Change) -> Result<Option<String>, ApiError> {
     let service = match change {
         Change::CreateService(request) => service::create(context, request).await?.service,
@@ -99,7 +99,9 @@ async fn apply_one(context: &ControlContext, change: Change) -> Result<Option<St
         Change::CreateConfig(request) => config::create(context, request).await.map(|_| None)?,
         Change::UpdateConfig(request) => config::update(context, request).await.map(|_| None)?,
         Change::NodeDown(_) | Change::Batch(_) => {
-            return Err(ApiError::Invalid("a lost node is looked at by itself".into()));
+            return Err(ApiError::Invalid(
+                "a node failure cannot be simulated together with other changes".into(),
+            ));
         }
     };
     Ok(service.map(|service| service.id))

@@ -1,4 +1,4 @@
-//! Why a service has no task at all, in words.
+//! Explains why a service has no tasks.
 
 use swarm_api::Service;
 use swarm_raft_store::View;
@@ -11,15 +11,15 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
     if let Some(cron) = cron
         && let Some(next) = cron.next_after(now)
     {
-        return format!("it runs next at {}", cron.format_time(next));
+        return format!("next run is at {}", cron.format_time(next));
     }
     let no_eligible_node =
         || !reconcile::explain(view, service, None, now).iter().any(|v| v.rank > 0);
     if service.replicas() == Some(0) {
-        "it is to have 0 replicas".into()
+        "the service is scaled to 0 replicas".into()
     } else if service.is_global() && no_eligible_node() {
-        "no node that takes tasks satisfies its constraints".into()
+        "no available node satisfies the placement constraints".into()
     } else {
-        "none has been made yet".into()
+        "no tasks have been created yet".into()
     }
 }

@@ -1,7 +1,7 @@
-//! The subnets that users ask for: whether they are valid, whether they only grow, and with which others they may overlap.
+//! Validation of user-specified subnets: syntax, expansion and overlaps.
 //!
-//! Subnets of two networks may overlap unless one container could be in both: no other subnet may overlap with the ingress
-//! network's, and the networks of one service may not overlap with each other.
+//! Subnets of two networks may overlap unless a container could attach to both. No subnet may overlap with the ingress
+//! network, and the networks of a service may not overlap with each other.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -17,20 +17,20 @@ use crate::reconcile::host_routes;
 
 /// Maximum number of subnets in a spec. They are compared pairwise.
 const MAX_SUBNETS: usize = 256;
-/// The smallest subnet has room for a gateway, a service, a node and three tasks.
+/// Maximum IPv4 prefix length. Fits a gateway, a service, a node and three tasks.
 const MAX_PREFIX_LEN: u8 = 29;
 
-/// The ingress network identifies nodes by 16 bits of their addresses.
+/// Minimum ingress prefix length. The ingress network identifies nodes by 16 bits of their addresses.
 const MIN_INGRESS_PREFIX_LEN: u8 = 16;
-/// Two of these 65,536 numbers are reserved.
+/// Maximum number of ingress addresses. Two of the 65,536 values are reserved.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
-/// Refuses subnets that cannot be right, naming the value.
+/// Validates the subnets in `spec`. Errors include the invalid value.
 pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let invalid = |message: String| ApiError::Invalid(format!("network {name}: {message}"));
     if spec.ipam.len() > MAX_SUBNETS {
         let count = spec.ipam.len();
-        return Err(invalid(format!("{count} subnets are more than the {MAX_SUBNETS} allowed")));
+        return Err(invalid(format!("too many subnets: {count}, the limit is {MAX_SUBNETS}")));
     }
     let mut ipv4_subnets: Vec<Ipv4Net> = Vec::new();
     let mut ipv6_count = 0;
@@ -54,7 +54,9 @@ pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
                 ipv6_count += 1;
             }
             Ok(IpNet::V6(subnet)) => {
-                return Err(invalid(format!("subnet {subnet} needs IPv6: make it with --ipv6")));
+                return Err(invalid(format!(
+                    "subnet {subnet} requires IPv6: create the network with --ipv6"
+                )));
             }
             Err(_) => return Err(invalid(format!("subnet {} is not valid", config.subnet))),
         }
@@ -69,12 +71,12 @@ pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let sizes = ipv4_subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len()));
     if spec.ingress && ipv4_subnets.len() > 1 && sizes.sum::<u64>() > MAX_INGRESS_ADDRESSES {
         let message =
-            format!("its subnets have more than {MAX_INGRESS_ADDRESSES} addresses together");
+            format!("subnets contain more than {MAX_INGRESS_ADDRESSES} addresses in total");
         return Err(invalid(message));
     }
     match ipv6_count {
         0 | 1 => Ok(()),
-        n => Err(invalid(format!("only one IPv6 subnet is supported, {n} are given"))),
+        n => Err(invalid(format!("only one IPv6 subnet is supported, got {n}"))),
     }
 }
 
@@ -89,7 +91,9 @@ fn check_ipv4(config: &IpamConfig, subnet: Ipv4Net, first: Option<&Ipv4Net>) -> 
     check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
     if let Some(first) = first.filter(|_| !config.gateway.is_empty()) {
         let gateway = &config.gateway;
-        return Err(format!("gateway {gateway}: the network's one gateway is in subnet {first}"));
+        return Err(format!(
+            "gateway {gateway}: a network has a single gateway, which must be in subnet {first}"
+        ));
     }
     check_in_subnet("ip-range", &config.ip_range, subnet.into(), |value| {
         value.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range))
@@ -103,8 +107,8 @@ fn check_ipv4(config: &IpamConfig, subnet: Ipv4Net, first: Option<&Ipv4Net>) -> 
 fn check_ipv6(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
     if subnet.prefix_len() > MAX_IPV6_PREFIX_LEN {
         return Err(format!(
-            "subnet {subnet} is too small, /{MAX_IPV6_PREFIX_LEN} is the smallest: an IPv6 address \
-             carries the IPv4 one"
+            "subnet {subnet} is too small, /{MAX_IPV6_PREFIX_LEN} is the smallest: IPv6 \
+             addresses embed the IPv4 address"
         ));
     }
     if subnet.addr() != subnet.network() {
@@ -112,7 +116,9 @@ fn check_ipv6(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
     }
     if !config.ip_range.is_empty() {
         let range = &config.ip_range;
-        return Err(format!("ip-range {range}: IPv6 addresses follow the IPv4 ones"));
+        return Err(format!(
+            "ip-range {range} is not supported: IPv6 addresses are derived from IPv4 addresses"
+        ));
     }
     let in_subnet = |value: &str| value.parse::<Ipv6Addr>().is_ok_and(|a| subnet.contains(&a));
     check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
@@ -135,7 +141,7 @@ fn check_in_subnet(
     }
 }
 
-/// Refuses an update after which an address of the network would lie outside of it.
+/// Rejects an update that would exclude any of the network's current addresses.
 pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<(), ApiError> {
     let name = network.name();
     let invalid = |message: String| Err(ApiError::Invalid(format!("network {name}: {message}")));
@@ -147,7 +153,7 @@ pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<
     for current in network.subnets() {
         if !requested.iter().any(|subnet| subnet.contains(&current)) {
             return invalid(format!(
-                "subnet {current} can only grow, and stays: its addresses are in use"
+                "subnet {current} can only be expanded: its addresses are in use"
             ));
         }
     }
@@ -156,15 +162,13 @@ pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<
     if let (Ok(gateway), Some(first)) = (current_gateway, first)
         && !first.contains(&gateway)
     {
-        return invalid(format!(
-            "its gateway {gateway} must be in the first subnet, {first} is named"
-        ));
+        return invalid(format!("gateway {gateway} must be in the first subnet, got {first}"));
     }
     let gateways = new_spec.ipam.iter().filter_map(|c| c.gateway.parse::<IpAddr>().ok());
     let current = [&network.gateway, &network.gateway6];
     for gateway in gateways {
         if current.iter().all(|current| current.parse() != Ok(gateway)) {
-            return invalid(format!("gateway {gateway} cannot take the place of {}", current[0]));
+            return invalid(format!("gateway {gateway} cannot replace {}", current[0]));
         }
     }
     let ipv6_subnet =
@@ -172,11 +176,11 @@ pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<
     if ipv6_subnet(new_spec).is_none_or(|subnet| network.ipv6_subnet() == Some(subnet)) {
         Ok(())
     } else {
-        invalid("its IPv6 subnet cannot be changed".into())
+        invalid("the IPv6 subnet cannot be changed".into())
     }
 }
 
-/// The first of `others` whose subnets overlap with those of `network`, with both subnets.
+/// Returns the first of `candidates` that overlaps with `network`, along with both subnets.
 pub fn find_overlap<'a>(
     network: &Network,
     candidates: impl Iterator<Item = &'a Network>,
@@ -194,7 +198,7 @@ pub fn find_overlap<'a>(
     })
 }
 
-/// No subnet may overlap with the ingress network's: any service may be attached to it later.
+/// Rejects overlaps with the ingress network, to which any service may later attach.
 pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
     let candidates = view.all::<Network>().filter(|o| o.is_ingress() || network.is_ingress());
     match find_overlap(network, candidates) {
@@ -207,15 +211,15 @@ pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiEr
     }
 }
 
-/// Refuses subnets that overlap with another network of a service or task that is attached to this one.
+/// Rejects subnets that overlap with another network of an attached service, task or container.
 pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
     for service in view.services_using_network(&network.id) {
         if let Some((other, subnet, other_subnet)) =
             find_overlap(network, networks_of(view, service))
         {
             return Err(ApiError::Conflict(format!(
-                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and \
-                 service {} is on both",
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
+                 {}, and service {} is attached to both",
                 network.name(),
                 other.name(),
                 service.name()
@@ -226,7 +230,8 @@ pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiErr
         let networks = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
-                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and task \
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
+                 {}, and task \
                  {} is connected to both",
                 network.name(),
                 other.name(),
@@ -242,8 +247,8 @@ pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiErr
         let networks = attachments.filter_map(|other| view.get::<Network>(&other.network_id));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
-                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, and \
-                 container {} on node {} is in both",
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
+                 {}, and container {} on node {} is attached to both",
                 network.name(),
                 other.name(),
                 attachment.name,
@@ -259,20 +264,20 @@ fn networks_of<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item =
     targets.filter(|id| !name::is_node_network(id)).filter_map(|id| view.get::<Network>(id))
 }
 
-/// Warns of networks that no service can combine with this one, and of hosts that its containers cannot reach.
+/// Returns warnings about overlapping networks and host routes.
 pub fn warnings(view: &View, network: &Network) -> Vec<String> {
     let overlaps = view.all::<Network>().filter_map(|o| find_overlap(network, std::iter::once(o)));
     let overlaps = overlaps.map(|(other, subnet, other_subnet)| {
         format!(
-            "subnet {subnet} overlaps with subnet {other_subnet} of network {}: no service can be on both",
+            "subnet {subnet} overlaps with subnet {other_subnet} of network {}: a service \
+             cannot attach to both",
             other.name()
         )
     });
     overlaps.chain(host_route_warnings(view, network)).collect()
 }
 
-/// Warns of host routes that lead to addresses of the new network. A macvlan network has the hosts' own addresses on
-/// purpose.
+/// Returns warnings for host routes that overlap with the network. Macvlan networks intentionally share the hosts' subnet.
 fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
     if network.driver() == Driver::Macvlan {
         return Vec::new();
@@ -289,8 +294,8 @@ fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
             more => format!(" (and {more} more)"),
         };
         warnings.push(format!(
-            "subnet {subnet} overlaps with {route}, which node {}{suffix} reaches by a route of \
-             its own: containers of network {} cannot reach what is there",
+            "subnet {subnet} overlaps with host route {route} on node {}{suffix}: containers in \
+             network {} cannot reach hosts on that route",
             node.hostname(),
             network.name()
         ));

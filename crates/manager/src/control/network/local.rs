@@ -1,18 +1,17 @@
-//! Networks without tunnels between nodes: bridges, which each node has for itself, and macvlan, which is the hosts' own
-//! network.
+//! Validation of networks without inter-node tunnels: node-local bridges and macvlan networks on the hosts' LAN.
 
 use swarm_api::{Driver, NetworkSpec};
 
 use super::{DOCKER_MTU_OPTION, check_mtu};
 use crate::error::ApiError;
 
-/// Option that names the network link of the hosts.
+/// Driver option that specifies the host interface.
 const PARENT: &str = "parent";
 const MODE: &str = "macvlan_mode";
-/// Longest name of a network link in Linux.
+/// Maximum length of a Linux interface name.
 const MAX_LINK_NAME_LEN: usize = 15;
 
-/// Refuses options that these drivers do not have, naming the value.
+/// Rejects options that the bridge or macvlan driver does not support.
 pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiError> {
     let kind = driver.name();
     if spec.ingress {
@@ -42,25 +41,28 @@ fn check_link(name: &str, link: &str) -> Result<(), ApiError> {
     if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && link.chars().all(is_valid) {
         Ok(())
     } else {
-        Err(ApiError::Invalid(format!("network {name}: {PARENT} {link:?} is no link's name")))
+        Err(ApiError::Invalid(format!(
+            "network {name}: {PARENT} {link:?} is not a valid interface name"
+        )))
     }
 }
 
-/// The user must name subnet and range, because only the user knows which addresses of the hosts' network are free.
+/// Validates a macvlan spec. The user must specify the subnet and range because free addresses on the host network
+/// cannot be detected.
 fn check_macvlan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     let missing = |requirement: &str| {
-        Err(ApiError::Invalid(format!("network {name}: macvlan needs {requirement}")))
+        Err(ApiError::Invalid(format!("network {name}: macvlan requires {requirement}")))
     };
     if !spec.driver_opts.contains_key(PARENT) {
-        return missing("the hosts' link that is in the network: --opt parent=LINK");
+        return missing("a parent interface on the hosts: --opt parent=LINK");
     }
     if spec.ipv6 {
-        let message = format!("network {name}: IPv6 of macvlan networks is not built yet");
+        let message = format!("network {name}: IPv6 is not supported on macvlan networks");
         return Err(ApiError::Unsupported(message));
     }
     match spec.ipam.len() {
         1 => Ok(()),
-        0 => missing("--subnet, and --ip-range where others have addresses there too"),
+        0 => missing("--subnet, and --ip-range if other devices share the subnet"),
         _ => missing("exactly one --subnet"),
     }
 }

@@ -1,8 +1,8 @@
-//! Decides which DNS names of a service other stacks can resolve.
+//! Determines which DNS names of a service other stacks can resolve.
 //!
-//! A service that only admins have defined exports all of its names, as in Docker. Once an operator
-//! defines it, it has a [`DnsScope`] for good: it exports the names that its stack owns, and those
-//! that an admin added. The nodes keep all other names private to the stack.
+//! A service defined only by admins exports all of its names, as in Docker. Once an operator defines it, it permanently
+//! has a [`DnsScope`] and exports only the names that its stack owns or that an admin added. Nodes keep all other names
+//! private to the stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use super::restricted;
 use super::update::only_scales_or_restarts;
 use crate::error::ApiError;
 
-/// A network id and a lower-case name on that network.
+/// A network ID and a lowercase name on that network.
 type Name = (String, String);
 
 /// Updates the scope of a service that `client` creates (`before` is `None`) or updates.

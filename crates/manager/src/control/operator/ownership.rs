@@ -10,7 +10,7 @@ use swarm_raft_store::{Transaction, View};
 
 use crate::error::ApiError;
 
-/// Returns the stack of an object; empty if it has none.
+/// Returns the object's stack name, or an empty string if it has none.
 pub fn stack_of<T: Stored>(object: &T) -> &str {
     let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
     stack.map_or("", String::as_str)
@@ -75,20 +75,20 @@ impl<'a> Stacks<'a> {
         Self(stacks)
     }
 
-    /// Returns the stacks whose prefix is more specific than that of `stack`.
+    /// Returns the stacks with a more specific prefix than `stack`.
     pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
         let is_nested =
             move |other: &&str| stack.is_empty() || stack::strip_prefix(other, stack).is_some();
         self.0.iter().copied().filter(is_nested)
     }
 
-    /// Denies an object a name that its stack does not own.
+    /// Rejects an object if its stack does not own its name.
     pub fn check_name<T: Stored>(&self, view: &View, object: &T) -> Result<(), ApiError> {
         let (noun, name, stack) = (T::NOUN, object.name(), stack_of(object));
         let deny = |reason: String| Err(ApiError::Denied(format!("{noun} {name}: {reason}")));
         if stack.is_empty() {
             if is_reserved(view, name) {
-                return deny("the name is reserved for a system object, or matches an id".into());
+                return deny("the name is reserved for a system object or matches an ID".into());
             }
         } else {
             name::validate_service(stack)
@@ -104,8 +104,8 @@ impl<'a> Stacks<'a> {
     }
 }
 
-/// Whether a name without a stack prefix could be mistaken for another object. Lookups prefer a
-/// name to an id prefix, and ids never contain the underscore of a stack prefix.
+/// Returns whether a name without a stack prefix could be mistaken for another object. Lookups prefer names to ID
+/// prefixes, and IDs never contain the underscore of a stack prefix.
 fn is_reserved(view: &View, name: &str) -> bool {
     let first_label = name.split('.').next().unwrap_or_default();
     let mut ids = Member::all(view)
@@ -116,8 +116,8 @@ fn is_reserved(view: &View, name: &str) -> bool {
         || (may_be_id && ids.any(|id| id.starts_with(name)))
 }
 
-/// Rejects a new stack whose prefix an enclosing stack already uses, if either has an operator.
-/// Otherwise the new stack would adopt a secret or volume that the other one has prepared.
+/// Rejects a new stack if an enclosing stack already uses its prefix and either has an operator. Otherwise the new stack
+/// would adopt a secret or volume created by the enclosing stack.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
     let assigned_now = assigned(view.cluster());
@@ -152,7 +152,7 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the id and the stack of each object that a transaction has added to a stack.
+/// Returns the ID and stack of each object that the transaction added to a stack.
 fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
     tx.changes::<T>().filter_map(|(before, after)| {
         let after = after.filter(|after| before.map(stack_of) != Some(stack_of(*after)))?;

@@ -1,8 +1,8 @@
-//! Enforces stack quotas on operators' transactions, and reports their usage.
+//! Enforces stack quotas on operator transactions and reports quota usage.
 //!
-//! A stack has a quota of its own once an admin has named it, for an operator or in a quota. All
-//! other objects share one quota, so creating more stacks does not raise the limit. A transaction is
-//! rejected only for a resource whose usage it increases.
+//! A stack has a dedicated quota once an admin assigns it to an operator or configures a quota for it. All other objects
+//! share one quota, so creating more stacks does not raise the limit. A transaction is rejected only if it increases the
+//! usage of an exhausted resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ type Totals<'a> = BTreeMap<&'a str, Usage>;
 /// The quotas of a cluster.
 struct Quotas<'a> {
     view: &'a View,
-    /// The stacks with a quota of their own, and [`SHARED`].
+    /// Stacks with a dedicated quota, plus [`SHARED`].
     keys: BTreeSet<&'a str>,
 }
 
@@ -94,7 +94,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     quotas.add_written::<Network>(tx, &mut written);
     quotas.add_written::<Secret>(tx, &mut written);
     quotas.add_written::<Config>(tx, &mut written);
-    // Each replacement of tasks can add to those that are still stopping.
+    // Replacing tasks can increase the number of tasks that are still stopping.
     let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
     });
@@ -105,7 +105,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
         for resource in Resource::ALL {
             let limit = quotas.limit(key, resource);
             let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
-            // The built-in default does not demand limits, so that ordinary stacks deploy.
+            // The built-in default does not require limits, so that ordinary stacks can be deployed.
             let requires_limits =
                 quotas.configured(key).get(resource).is_some_and(|l| l != UNLIMITED);
             if requires_limits && unlimited(after) > unlimited(before) {
@@ -124,7 +124,7 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Rejects a network whose subnets raise the address space of its quota above [`MAX_SUBNET_BLOCKS`].
+/// Rejects a network if its subnets raise the quota's address space above [`MAX_SUBNET_BLOCKS`].
 fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> {
     for (before, after) in tx.changes::<Network>() {
         let Some(after) = after else { continue };
@@ -136,8 +136,8 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
         let total: u64 = tx.view().all::<Network>().filter(has_key).map(subnet_blocks).sum();
         if total > MAX_SUBNET_BLOCKS {
             return Err(ApiError::Denied(format!(
-                "{} would be exceeded: subnets of {total} /24 blocks, limit {MAX_SUBNET_BLOCKS}; \
-                 use smaller subnets, or ask an admin to create the network",
+                "{} would be exceeded: subnets of {total} /24 blocks, limit \
+                 {MAX_SUBNET_BLOCKS}; use smaller subnets, or have an admin create the network",
                 describe(key)
             )));
         }
@@ -156,7 +156,7 @@ fn subnet_blocks(network: &Network) -> u64 {
 
 fn describe(key: &str) -> String {
     match key {
-        SHARED => "the shared quota of the stacks without their own".to_owned(),
+        SHARED => "the shared stack quota".to_owned(),
         stack => format!("the quota of stack {stack}"),
     }
 }

@@ -1,5 +1,4 @@
-//! Authorizes an operator's writes of services and tasks: the grants that they need, and the
-//! objects that they refer to.
+//! Authorizes operator writes to services and tasks, including required grants and referenced objects.
 
 use swarm_api::grant::Grant;
 use swarm_api::object::Stored;
@@ -63,7 +62,7 @@ impl Operator<'_> {
         service.task_spec().into_iter().chain(earlier).find_map(grant::host_access)
     }
 
-    /// Denies every grant that an admin has not already given to the service.
+    /// Denies any grant that an admin has not already approved for the service.
     fn check_grants(
         &self,
         before: Option<&ServiceSpec>,

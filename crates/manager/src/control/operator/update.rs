@@ -16,7 +16,7 @@ pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> boo
     if let (Some(task), Some(requested)) = (&mut allowed.task, &after.task) {
         task.force_update = requested.force_update;
     }
-    // Only selects where the Docker API shows the networks.
+    // This flag only affects where the Docker API reports the networks.
     allowed.legacy_networks = after.legacy_networks;
     allowed == *after
 }
@@ -27,8 +27,8 @@ pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool 
     before.is_none_or(|before| template(before) != template(after))
 }
 
-/// Gives a private user namespace to tasks that an operator defines. A spec with host access is
-/// left unchanged, so that the authorization check reports it.
+/// Enables a private user namespace for tasks defined by an operator. A spec with host access is left unchanged so that
+/// the authorization check reports it.
 pub fn require_private_userns(
     client: Option<&ApiClient>,
     before: Option<&ServiceSpec>,

@@ -52,7 +52,7 @@ impl Usage {
 
 /// An object that counts against its stack's quota.
 pub trait Metered: object::Stored {
-    /// Returns its usage in the cluster that `view` shows.
+    /// Returns the object's quota usage in `view`.
     fn usage(&self, view: &View) -> Usage;
 }
 
@@ -105,7 +105,7 @@ pub fn of_task(spec: Option<&TaskSpec>) -> Usage {
     Usage { amounts, ..Usage::default() }
 }
 
-/// Whether a task that no service counts any more can keep running for a long time.
+/// Returns whether a task that is no longer counted by its service can keep running for a long time.
 pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
     grace.is_some_and(|grace| time::to_std(grace) > FREE_STOP_GRACE)
@@ -114,7 +114,7 @@ pub fn is_lingering(view: &View, task: &Task) -> bool {
         && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
 }
 
-/// Whether the managers may still return to the previous spec because an update fails.
+/// Returns whether a failed update could still trigger an automatic rollback.
 fn may_roll_back(view: &View, service: &Service) -> bool {
     let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
     let is_outdated = |task: &Task| task.should_run() && task.spec_version != service.spec_version;
@@ -127,7 +127,7 @@ fn may_roll_back(view: &View, service: &Service) -> bool {
 
 fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
     let nodes = view.count::<Node>().max(1) as u64;
-    // A job's completed tasks stay in the store, but use no CPU or memory.
+    // Completed job tasks remain in the store but use no CPU or memory.
     let (tasks, running) = match spec.mode() {
         Mode::Replicated(mode) => {
             let max_replicas =

@@ -13,8 +13,8 @@ use super::{Operator, admin_only, out_of_scope};
 use crate::error::ApiError;
 
 impl Operator<'_> {
-    /// Denies `service` a volume unless every possible expansion of its name belongs to the
-    /// service's stack. `is_new` is false for a mount that the service already had.
+    /// Rejects a volume unless every possible expansion of its name belongs to the service's stack. `is_new` is false
+    /// for an existing mount.
     pub(super) fn check_volume(
         &self,
         service: &Service,
@@ -77,11 +77,11 @@ impl<'a> ProtectedVolumes<'a> {
     }
 }
 
-/// Values by volume name. A name may be a template, which stands for every name with its literal prefix.
+/// Index keyed by volume name. A template name matches every name that starts with its literal prefix.
 struct NameIndex<'a, T> {
-    /// By plain name or literal prefix.
+    /// Entries keyed by plain name or literal prefix.
     literals: BTreeMap<&'a str, T>,
-    /// Only templates, by the length of their prefix and the prefix.
+    /// Template entries keyed by prefix length, then by prefix.
     templates: BTreeMap<usize, BTreeMap<&'a str, T>>,
 }
 

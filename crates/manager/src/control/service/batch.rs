@@ -1,5 +1,4 @@
-//! Bounds the work of an operator's transaction. A transaction delays all other writes of the cluster, and quotas are checked
-//! only at its end.
+//! Bounds the work done in an operator's transaction, because it delays all other writes and quotas are checked only at the end.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +10,17 @@ use super::validate;
 use crate::control::operator::restricted;
 use crate::error::ApiError;
 
-/// Maximum number of changes in one request of an operator.
+/// Maximum number of changes per operator request.
 const MAX_CHANGES: usize = 2000;
-/// Maximum number of mounts, ports, aliases and other list entries in all services that one request of an operator writes.
+/// Maximum total number of mounts, ports, aliases and other list entries per operator request.
 const MAX_LIST_ENTRIES: usize = 20_000;
 
 /// Rejects an operator's request with too many changes.
 pub fn check_count(client: Option<&ApiClient>, changes: usize) -> Result<(), ApiError> {
     if changes > MAX_CHANGES && restricted(client).is_some() {
         return Err(ApiError::Invalid(format!(
-            "the request has {changes} changes; an operator may send at most {MAX_CHANGES} at once"
+            "the request has {changes} changes; an operator may send at most {MAX_CHANGES} per \
+             request"
         )));
     }
     Ok(())
@@ -51,8 +51,8 @@ impl Batch {
         self.list_entries += service.spec.as_ref().map_or(0, validate::list_entries);
         if self.list_entries > MAX_LIST_ENTRIES {
             return Err(ApiError::Invalid(format!(
-                "the services have more than {MAX_LIST_ENTRIES} mounts, ports, aliases and other \
-                 list entries in total: deploy fewer services at once"
+                "the services have more than {MAX_LIST_ENTRIES} mounts, ports, aliases and \
+                 other list entries in total: deploy fewer services per request"
             )));
         }
         Ok(())

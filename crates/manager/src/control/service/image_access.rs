@@ -1,7 +1,7 @@
-//! Records who selected a service's image, so that nodes can restrict the sources of an operator's image.
+//! Records whether an operator selected a service's image, so that nodes can restrict where the image is fetched from.
 //!
-//! The record is kept per image reference for as long as a rollback can return to it. An unchanged image keeps its record, no
-//! matter who updates the service.
+//! The record is kept per image reference while a rollback can return to it. An unchanged image keeps its record
+//! regardless of which client updates the service.
 
 use swarm_api::image::ImageRef;
 use swarm_api::image_access::ImageRule;
@@ -49,7 +49,7 @@ fn restrict(
     let is_same_repository = current
         .is_some_and(|current| current.domain == parsed.domain && current.path == parsed.path);
     if stored.is_some() && !is_same_repository {
-        // They may be an admin's, and give access to more than the repository they were stored for.
+        // The credentials may belong to an admin and grant access beyond the original repository.
         service.registry_auth = None;
     }
     if stored.is_some_and(|stored| images(stored).any(|existing| existing == image)) {
@@ -61,7 +61,7 @@ fn restrict(
     if is_foreign && !is_same_repository {
         return Err(ApiError::Denied(format!(
             "client {} is not allowed to use repository {} of the cluster registry: use a name \
-             with the stack's prefix, or ask an admin to allow it with 'client create --image'",
+             with the stack's prefix, or have an admin allow it with 'client create --image'",
             operator.name,
             parsed.familiar_name()
         )));

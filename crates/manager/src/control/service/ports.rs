@@ -1,4 +1,4 @@
-//! Published ports: which service holds which.
+//! Conflict detection for published ports.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,12 +9,12 @@ use swarm_raft_store::View;
 
 use crate::error::ApiError;
 
-/// Published ports by number and protocol, for quick comparison.
+/// Index of published ports by number and protocol.
 #[derive(Default)]
 pub struct PublishedPorts<'p>(HashMap<(u32, i32), Vec<&'p PortConfig>>);
 
 impl<'p> PublishedPorts<'p> {
-    /// Adds a port. One whose number is yet to be chosen conflicts with none.
+    /// Adds a port. Dynamically assigned ports are skipped because they cannot conflict.
     pub fn insert(&mut self, port: &'p PortConfig) {
         if port.published != 0 {
             self.0.entry((port.published, port.protocol)).or_default().push(port);
@@ -26,7 +26,7 @@ impl<'p> PublishedPorts<'p> {
         self.0.get(&(port.published, port.protocol)).map_or(&[], Vec::as_slice)
     }
 
-    /// The ports that conflict with `port` on one host.
+    /// Returns the ports that conflict with `port` on the same host.
     pub fn conflicts(&self, port: &PortConfig) -> impl Iterator<Item = &'p PortConfig> {
         self.same_number(port).iter().copied().filter(|other| port::conflicts_on_host(other, port))
     }
@@ -79,7 +79,7 @@ pub fn warnings(view: &View, service: &Service) -> Option<String> {
         let mut numbers = description.client_ports.iter().copied().chain(listen.ok());
         let port = numbers.find_map(|number| ports.get(&number))?;
         Some(format!(
-            "node {} uses port {}/tcp for {}: those connections may reach the service instead",
+            "node {} uses port {}/tcp for {}: these connections may reach the service instead",
             node.hostname(),
             port.published,
             daemon_use(node, port)?
@@ -87,8 +87,8 @@ pub fn warnings(view: &View, service: &Service) -> Option<String> {
     })
 }
 
-/// Refuses ports that another service or the nodes use. Two services may have one port in host mode: the scheduler places
-/// them on different nodes. Ports that the service already had in `before` are not checked against nodes again.
+/// Rejects ports in use by another service or by nodes. Two services may publish the same host-mode port, because the
+/// scheduler places them on different nodes. Ports already present in `before` are not rechecked against nodes.
 pub fn check_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
     let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
     let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();

@@ -1,5 +1,4 @@
-//! Replaces the names in a service's spec by ids. This happens in the writing transaction, so everything that is named
-//! exists then.
+//! Resolves names in a service spec to IDs. Runs inside the write transaction, so all referenced objects exist at commit time.
 
 use swarm_api::object::Stored;
 use swarm_api::{
@@ -11,7 +10,7 @@ use swarm_raft_store::{ResolveError, View};
 use crate::control::network;
 use crate::error::ApiError;
 
-/// The spec with ids in place of names. Predefined node-local networks keep their names.
+/// Returns the spec with names replaced by IDs. Predefined node-local networks keep their names.
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     resolve_networks(view, &mut spec)?;
     restore_credentials(view, &mut spec)?;
@@ -48,16 +47,16 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))
 }
 
-/// The secret or config that is named: by id where one is given, else by name.
+/// Resolves a secret or config by ID if specified, otherwise by name.
 fn by_id_or_name<'a, T: Stored>(view: &'a View, id: &str, name: &str) -> Result<&'a T, ApiError> {
     let result = if id.is_empty() { view.resolve::<T>(name) } else { view.resolve::<T>(id) };
     result.map_err(|error| match error {
-        // The spec was read before the object was removed, or is a former one.
+        // The spec was read before the object was removed, or is an earlier revision.
         ResolveError::NotFound { .. } if !id.is_empty() && !name.is_empty() => {
             let (noun, is_recreated) = (T::NOUN, view.resolve::<T>(name).is_ok());
             let hint = format!(
-                ", and one made since under its name is another: 'service update --{noun}-add \
-                 {name}' gives that one to the service"
+                ", and a new one has the same name: use 'service update --{noun}-add {name}' to \
+                 add it to the service"
             );
             let hint = if is_recreated { hint } else { String::new() };
             ApiError::NotFound(format!("{noun} {name} ({id}) was removed{hint}"))
@@ -91,8 +90,8 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
                 network::find_overlap(network, attached.iter().copied())
             {
                 return Err(ApiError::Conflict(format!(
-                    "a service cannot be on network {} and on network {}: their subnets {subnet} and \
-                     {other_subnet} overlap",
+                    "a service cannot attach to both network {} and network {}: subnets \
+                     {subnet} and {other_subnet} overlap",
                     network.name(),
                     other.name()
                 )));
@@ -114,8 +113,8 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
                 && targets.len() == attached.len() =>
         {
             Err(ApiError::Invalid(format!(
-                "ports cannot be published in host mode from network {}: tasks have addresses of \
-                 their own there, and all their ports are open",
+                "ports cannot be published in host mode from network {}: tasks on this network \
+                 have their own addresses with all ports exposed",
                 lan.name()
             )))
         }

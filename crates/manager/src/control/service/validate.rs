@@ -1,6 +1,6 @@
-//! Fills in the defaults of a service's spec and checks everything that can be checked without the store.
+//! Applies defaults to a service spec and runs all validation that does not require the store.
 //!
-//! Pure. Names and ports of other services are checked by `resolve` and `ports`.
+//! This module performs no I/O. `resolve` and `ports` check references and port conflicts.
 
 use swarm_api::constraint::Constraint;
 use swarm_api::limits::{AUTOSCALE_PERCENT, REPLICAS};
@@ -19,16 +19,16 @@ mod tests;
 
 pub use self::limits::list_entries;
 
-/// A thousandth of a CPU.
+/// Minimum CPU limit or reservation: 0.001 CPUs.
 const MIN_NANO_CPUS: i64 = 1_000_000;
-/// Containers do not start with less memory.
+/// Minimum memory in bytes that a container needs to start.
 const MIN_MEMORY: i64 = 4 << 20;
-/// Ten years.
+/// Maximum duration in seconds (ten years).
 const MAX_SECONDS: i64 = 10 * 365 * 24 * 3600;
-/// Most units of one generic resource.
+/// Maximum count of a generic resource.
 const MAX_COUNT: i64 = 1_000_000_000;
 
-/// Fills in the defaults of a spec and validates it.
+/// Applies defaults to a spec and validates it.
 pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
     name::validate_service(&name).map_err(invalid)?;
@@ -39,27 +39,27 @@ pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
         }
         other => other,
     };
-    // Checks of large lists would take too long.
+    // Check size limits first, because validating large lists is slow.
     limits::check(&spec).map_err(with_name)?;
     spec.fill_defaults();
     check(&spec).map_err(with_name)?;
     Ok(spec)
 }
 
-/// Longest registry name, user name, password or token: tokens of cloud registries have a few kilobytes.
+/// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are a few kilobytes.
 const MAX_REGISTRY_AUTH: usize = 16 << 10;
 
-/// Validates registry credentials that are to be kept with a service.
+/// Validates registry credentials to be stored with a service.
 pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError> {
     let Some(auth) = auth else { return Ok(()) };
     if auth.registry.is_empty() {
-        return Err(invalid("registry credentials must name their registry"));
+        return Err(invalid("registry credentials must specify a registry"));
     }
     let fields = [&auth.registry, &auth.username, &auth.password, &auth.identity_token];
     if let Some(len) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH) {
         return Err(invalid(format!(
-            "registry credentials have {len} bytes in one field, more than the \
-             {MAX_REGISTRY_AUTH} allowed"
+            "a registry credential field is {len} bytes, which exceeds the limit of \
+             {MAX_REGISTRY_AUTH}"
         )));
     }
     Ok(())
@@ -76,12 +76,12 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         Mode::Global(_) | Mode::GlobalJob(_) => 0,
     };
     if replicas > REPLICAS {
-        let message = format!("{replicas} replicas are more than the {REPLICAS} allowed");
+        let message = format!("too many replicas: {replicas}, the limit is {REPLICAS}");
         return Err(ApiError::Invalid(message));
     }
     job::check(spec)?;
     if spec.is_global() && spec.task.as_ref().is_some_and(|t| t.singleton) {
-        return Err(invalid("a singleton needs replicated or replicated-job mode"));
+        return Err(invalid("a singleton requires replicated or replicated-job mode"));
     }
     check_dependencies(spec)?;
     check_autoscale(spec)?;
@@ -100,7 +100,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)
 }
 
-/// Refuses a private user namespace where the container cannot have one.
+/// Rejects a private user namespace if the container is incompatible with one.
 fn check_userns(task: &TaskSpec) -> Result<(), ApiError> {
     let private = task.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
     match userns::incompatibility(task).filter(|_| private) {
@@ -109,7 +109,7 @@ fn check_userns(task: &TaskSpec) -> Result<(), ApiError> {
     }
 }
 
-/// Refuses durations that are negative, or so long that sums of them could overflow.
+/// Rejects durations that are negative or long enough to overflow when added.
 pub(super) fn check_duration(
     duration: Option<&prost_types::Duration>,
     field: &str,
@@ -133,12 +133,14 @@ fn check_autoscale(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     let Autoscale { min, max, cpu_percent, .. } = *autoscale;
     if min == 0 || max < min || max > REPLICAS {
-        let message = format!("autoscale min={min},max={max}: want 1 <= min <= max <= {REPLICAS}");
+        let message = format!(
+            "invalid autoscale min={min},max={max}: expected 1 <= min <= max <= {REPLICAS}"
+        );
         return Err(ApiError::Invalid(message));
     }
     if !AUTOSCALE_PERCENT.contains(&cpu_percent) {
         let (min, max) = (AUTOSCALE_PERCENT.start(), AUTOSCALE_PERCENT.end());
-        let message = format!("autoscale cpu={cpu_percent}%: want {min}% to {max}%");
+        let message = format!("invalid autoscale cpu={cpu_percent}%: expected {min}% to {max}%");
         return Err(ApiError::Invalid(message));
     }
     check_duration(autoscale.cooldown.as_ref(), "autoscale cooldown")
@@ -149,7 +151,7 @@ fn check_dependencies(spec: &ServiceSpec) -> Result<(), ApiError> {
     for dependency in &spec.depends_on {
         name::validate_service(&dependency.service).map_err(invalid)?;
         if dependency.service == service_name {
-            return Err(invalid("it cannot depend on itself"));
+            return Err(invalid("a service cannot depend on itself"));
         }
     }
     Ok(())
@@ -165,7 +167,7 @@ fn check_update(config: Option<&UpdateConfig>, field: &str) -> Result<(), ApiErr
         return Err(ApiError::Invalid(message));
     }
     if field == "rollback" && config.failure_action() == FailureAction::FailureRollback {
-        return Err(invalid("a failed rollback cannot be rolled back: pause or continue"));
+        return Err(invalid("invalid rollback failure action: expected pause or continue"));
     }
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! Warnings about a service that is valid and most likely not what the user meant. They come with the answer to a change; nothing
-//! is refused for them, as nodes may join and labels may change.
+//! Warnings for service specs that are valid but probably unintended. They are returned in the response and never cause
+//! rejection, because nodes and labels may change later.
 
 use swarm_api::constraint::Constraint;
 use swarm_api::time::{or_default, to_std};
 use swarm_api::*;
 use swarm_raft_store::View;
 
-/// All warnings about the service.
+/// Returns all warnings for the service.
 pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
@@ -19,11 +19,11 @@ pub fn for_service(view: &View, service: &Service) -> Vec<String> {
     warnings
 }
 
-/// Constraints that no node satisfies: each by itself, or else all together.
+/// Warns about constraints that no node satisfies, individually or in combination.
 fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
     let parsed: Vec<Constraint> =
         constraints.iter().filter_map(|expression| Constraint::parse(expression).ok()).collect();
-    let effect = "its tasks wait until one does";
+    let effect = "tasks will remain pending";
     let is_unmet = |c: &&Constraint| view.all::<Node>().all(|node| !c.matches(node));
     let individual: Vec<String> = parsed
         .iter()
@@ -32,13 +32,13 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
         .collect();
     let is_satisfiable = view.all::<Node>().any(|node| parsed.iter().all(|c| c.matches(node)));
     if individual.is_empty() && !is_satisfiable && !parsed.is_empty() {
-        vec![format!("no node satisfies all of its constraints: {effect}")]
+        vec![format!("no node satisfies all constraints: {effect}")]
     } else {
         individual
     }
 }
 
-/// Options of networks that no driver knows.
+/// Warns about network driver options that have no effect.
 fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<String> {
     let message = |network: &NetworkAttachmentConfig, key: &String| {
         let name = view.get::<Network>(&network.target).map_or("", Network::spec_name);
@@ -47,21 +47,21 @@ fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<Str
     networks.iter().flat_map(|n| n.driver_opts.keys().map(move |key| message(n, key))).collect()
 }
 
-/// A preference for what is no label, or for a label that no node has.
+/// Warns about a spread preference that is not a label, or a label that no node has.
 fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
     if !constraint::is_spread_descriptor(spread) {
         return Some(format!(
-            "tasks are not spread by {spread}: want node.labels.NAME or engine.labels.NAME"
+            "tasks are not spread by {spread}: expected node.labels.NAME or engine.labels.NAME"
         ));
     }
-    // This constraint serves only to read the label.
+    // The constraint is only used to look up the label.
     let lookup = Constraint::parse(&format!("{spread}!=x")).ok()?;
     let has_label = |node: &Node| lookup.label(node).is_some_and(|has_label| !has_label.is_empty());
-    let message = format!("no node has {spread}: tasks are not spread by it until one does");
+    let message = format!("no node has {spread}: the spread preference currently has no effect");
     (!view.all::<Node>().any(has_label)).then_some(message)
 }
 
-/// Warns of a restart limit that is never reached, because old attempts leave the window as fast as new ones are made.
+/// Warns about a restart limit that is never reached because attempts expire from the window as fast as they occur.
 fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let window = policy.window.as_ref().map(to_std).filter(|w| !w.is_zero())?;
     let delay = or_default(policy.delay.as_ref(), defaults::RESTART_DELAY);
@@ -70,8 +70,8 @@ fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let message = || {
         let [window, delay, needed] = [window, delay, needed].map(duration::format);
         format!(
-            "the limit of {attempts} restarts is never reached: only those within {window} count, \
-             and {attempts} of them, {delay} apart, take {needed}; choose a longer window, or none"
+            "the limit of {attempts} restarts is never reached: the window is {window}, but \
+             {attempts} restarts {delay} apart take {needed}; increase or remove the window"
         )
     };
     (attempts > 0 && window <= needed).then(message)
@@ -94,8 +94,8 @@ mod tests {
         let view = View::default();
         for (spread, expected) in [
             ("node.labels.az", "no node has node.labels.az"),
-            ("node.labels.", "want node.labels.NAME"),
-            ("com.example", "want node.labels.NAME"),
+            ("node.labels.", "expected node.labels.NAME"),
+            ("com.example", "expected node.labels.NAME"),
         ] {
             let warning = ineffective_spread(&view, spread).unwrap();
             assert!(warning.contains(expected), "{warning}");
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn warns_about_unreachable_restart_limit() {
         let message = unreachable_restart_limit(&policy(3, 3, 2)).unwrap();
-        assert!(message.contains("only those within 2s count, and 3 of them, 3s apart, take 9s"));
+        assert!(message.contains("the window is 2s, but 3 restarts 3s apart take 9s"));
         for (attempts, delay, window) in [(3, 3, 10), (0, 3, 2), (3, 3, 0)] {
             assert_eq!(
                 unreachable_restart_limit(&policy(attempts, delay, window)),

@@ -1,6 +1,5 @@
-//! Connects single running tasks to attachable networks, and disconnects them: to debug something from within, or for a while.
-//! The task's node carries it out. A task that replaces this one is not connected; for that the network belongs in the
-//! service's spec.
+//! Connects individual running tasks to attachable networks and disconnects them, for debugging or temporary access. The
+//! task's node applies the change. Replacement tasks are not connected; add the network to the service spec for that.
 
 use swarm_api::object::Stored;
 use swarm_api::*;
@@ -69,8 +68,8 @@ pub async fn disconnect(
             Some(attachment) if !attachment.dynamic => {
                 let service = task.service_name();
                 return Err(ApiError::Conflict(format!(
-                    "task {slot} has network {name} from its service: 'swarmctl service update \
-                     --network-rm {name} {service}' takes it away"
+                    "task {slot} is attached to network {name} by its service: detach it with \
+                     'swarmctl service update --network-rm {name} {service}'"
                 )));
             }
             Some(attachment) => attachment.detaching = true,
@@ -82,7 +81,7 @@ pub async fn disconnect(
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
-/// The task and the network as they were written, also if an earlier attempt of the request did it.
+/// Returns the updated task and the network ID, even if an earlier attempt of the request committed the change.
 fn outcome(
     context: &ControlContext,
     written: Option<(String, String)>,
@@ -97,7 +96,7 @@ fn outcome(
     }
 }
 
-/// The network, if the task can be connected to it.
+/// Resolves the network and checks that the task can connect to it.
 fn resolve_attachable<'v>(
     view: &'v View,
     reference: &str,
@@ -112,7 +111,9 @@ fn resolve_attachable<'v>(
     let spec = task.spec.as_ref().map_or(&[][..], |spec| &spec.networks);
     if let Some(exclusive) = spec.iter().find(|n| matches!(n.target.as_str(), "host" | "none")) {
         let network = &exclusive.target;
-        return conflict(format!("task {slot} is in network {network}, and can be in no other"));
+        return conflict(format!(
+            "task {slot} uses network {network}, which cannot be combined with other networks"
+        ));
     }
     if name::is_node_network(reference) {
         return conflict(format!("a task cannot be connected to the {reference} network"));
@@ -121,22 +122,26 @@ fn resolve_attachable<'v>(
     let name = network.name();
     let is_attachable = network.spec.as_ref().is_some_and(|spec| spec.attachable);
     if network.is_ingress() || network.driver() == Driver::Macvlan {
-        return conflict(format!("a task cannot be connected to network {name}, only a service"));
+        return conflict(format!(
+            "only services can attach to network {name}, not individual tasks"
+        ));
     }
-    // Every container of a node may use its bridges.
+    // Bridge networks are open to every container on the node.
     if !is_attachable && network.driver() == Driver::Overlay {
         return conflict(format!(
-            "network {name} not manually attachable: it was made without --attachable"
+            "network {name} not manually attachable: it was created without --attachable"
         ));
     }
     match task.networks.iter().find(|a| a.network_id == network.id) {
         None => {}
         Some(attachment) if attachment.detaching => {
-            return conflict(format!("task {slot} is still leaving network {name}: try again"));
+            return conflict(format!(
+                "task {slot} is still disconnecting from network {name}: try again"
+            ));
         }
         Some(_) => {
             return Err(ApiError::AlreadyExists(format!(
-                "task {slot} is already in network {name}"
+                "task {slot} is already connected to network {name}"
             )));
         }
     }
@@ -144,8 +149,8 @@ fn resolve_attachable<'v>(
     match network::find_overlap(network, attached) {
         None => Ok(network),
         Some((other, subnet, other_subnet)) => conflict(format!(
-            "task {slot} cannot be in network {name} and in network {}: their subnets {subnet} and \
-             {other_subnet} overlap",
+            "task {slot} cannot connect to both network {name} and network {}: subnets {subnet} \
+             and {other_subnet} overlap",
             other.name()
         )),
     }

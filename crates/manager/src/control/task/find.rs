@@ -1,4 +1,4 @@
-//! Finds the task that a user means: by its id, by its name or by that of its container.
+//! Resolves tasks by ID, name or container name.
 
 use swarm_api::object::Stored;
 use swarm_api::{Node, Service, Task};
@@ -6,7 +6,7 @@ use swarm_raft_store::{ResolveError, View};
 
 use crate::error::ApiError;
 
-/// What `reference` means: a service by its name or id, or a task of it by its name, as `web.1`, or its id.
+/// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as `web.1`).
 pub fn service_or_task<'v>(
     view: &'v View,
     reference: &str,
@@ -44,12 +44,12 @@ fn owns_hostname(view: &View, node_id: &str, hostname: &str) -> bool {
         .is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
 }
 
-/// The task whose container has this name, such as `web.1.ID`.
+/// Finds a task by its container name, such as `web.1.ID`.
 pub fn by_container_name<'v>(view: &'v View, name: &str) -> Option<&'v Task> {
     view.get::<Task>(name.rsplit_once('.')?.1)
 }
 
-/// A task by its id, by its name, as `web.1`, or by that of its container, as `web.1.ID`.
+/// Resolves a task by ID, name (`web.1`) or container name (`web.1.ID`).
 pub fn task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
     if let Some(task) = by_container_name(view, reference) {
         return Ok(task);
@@ -57,19 +57,19 @@ pub fn task<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
     match service_or_task(view, reference)? {
         (_, Some(task)) => Ok(task),
         (service, None) => Err(ApiError::Invalid(format!(
-            "{0} is a service: name one of its tasks, or change the networks of all of them with \
-             'swarmctl service update --network-add NETWORK {0}'",
+            "{0} is a service: specify one of its tasks, or update all of them with 'swarmctl \
+             service update --network-add NETWORK {0}'",
             service.name()
         ))),
     }
 }
 
-/// Whether the task is meant to run, or is a job's that has done its work.
+/// Returns whether the task should be running or is a completed job task.
 pub fn is_live(task: &Task) -> bool {
     task.should_run() && (!task.is_terminal() || task.has_finished_job())
 }
 
-/// The hostname of the node; its id if there is no such node any more.
+/// Returns the node's hostname, or its ID if the node no longer exists.
 pub fn hostname(view: &View, node_id: &str) -> String {
     view.get::<Node>(node_id).map_or(node_id, Node::hostname).to_owned()
 }

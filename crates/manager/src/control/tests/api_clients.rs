@@ -1,4 +1,4 @@
-//! Who may use the cluster from other machines.
+//! API client management.
 
 use swarm_api::time::to_proto;
 use swarm_ca::{Root, new_csr, pem_digest};
@@ -98,7 +98,7 @@ async fn only_operators_accept_stacks() {
         ..request("ci")
     };
     let error = api_client::create(&context, with_role(ClientRole::Viewer)).await.unwrap_err();
-    assert_eq!(error.to_string(), "stacks are for operators: the role viewer has none");
+    assert_eq!(error.to_string(), "stacks apply only to operators, not to the role viewer");
     api_client::create(&context, with_role(ClientRole::Operator)).await.unwrap();
     assert_eq!(stored_clients(&context)[0].stacks, ["shop"]);
 }

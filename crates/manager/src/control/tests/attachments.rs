@@ -1,11 +1,11 @@
-//! Tasks that come into networks by hand, and leave them.
+//! Connecting running tasks to networks and disconnecting them.
 
 use super::placement::{converge, with_nodes};
 use super::services::{create_service, spec};
 use super::*;
 use crate::dispatch;
 
-/// Two nodes, a service `web` on network `own` with a task on one of them, and three more networks.
+/// Creates two nodes, a one-replica service `web` on network `own`, and three more networks.
 async fn setup() -> ControlContext {
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
     for (name, subnet, attachable) in [
@@ -46,7 +46,7 @@ async fn disconnect(context: &ControlContext, network: &str, task: &str) -> Resu
     response.map(|response| response.task.unwrap()).map_err(|error| error.to_string())
 }
 
-/// Its node says that the task runs, and to which network it is connected.
+/// Reports the task as running and connected to the given network.
 async fn report(context: &ControlContext, task: &Task, connected: &str) {
     let connected_networks =
         Some(connected.to_owned()).filter(|id| !id.is_empty()).into_iter().collect();
@@ -74,7 +74,7 @@ async fn task_and_node_hold_addresses_while_connected() {
     assert_eq!(
         context.read_back::<Task>(&task.id).unwrap().networks,
         task.networks,
-        "no pass minds"
+        "reconciler should not modify attachments"
     );
     let request = || RemoveNetworkRequest { network: "lab".into() };
     let error = network::remove(&context, request()).await.unwrap_err().to_string();
@@ -84,8 +84,8 @@ async fn task_and_node_hold_addresses_while_connected() {
     assert!(detaching.networks[1].detaching);
     report(&context, &task, &lab.id).await;
     let error = connect(&context, "lab", "web.1", "").await.unwrap_err();
-    assert_eq!(error, "task web.1 is still leaving network lab: try again");
-    assert_eq!(nodes().len(), 1, "its container still has the address");
+    assert_eq!(error, "task web.1 is still disconnecting from network lab: try again");
+    assert_eq!(nodes().len(), 1, "container should still hold the address");
     report(&context, &task, "").await;
     converge(&context).await;
     assert_eq!(context.read_back::<Task>(&task.id).unwrap().networks.len(), 1);
@@ -113,10 +113,15 @@ async fn rejects_invalid_connect_and_disconnect_requests() {
         ("lab", "web", "", "web is a service"),
         ("lab", "web.7", "", "no such task or service: web.7"),
         ("none-such", "web.1", "", "none-such"),
-        ("closed", "web.1", "", "closed not manually attachable: it was made without --attachable"),
-        ("own", "web.1", "", "task web.1 is already in network own"),
-        ("over", "web.1", "", "and in network own: their subnets 10.9.0.0/16 and"),
-        ("ingress", "web.1", "", "cannot be connected to network ingress"),
+        (
+            "closed",
+            "web.1",
+            "",
+            "closed not manually attachable: it was created without --attachable",
+        ),
+        ("own", "web.1", "", "task web.1 is already connected to network own"),
+        ("over", "web.1", "", "and network own: subnets 10.9.0.0/16 and"),
+        ("ingress", "web.1", "", "only services can attach to network ingress"),
         ("host", "web.1", "", "cannot be connected to the host network"),
         ("lab", "web.1", "a b", "alias a b: "),
     ] {

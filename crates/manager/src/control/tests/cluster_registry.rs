@@ -1,4 +1,4 @@
-//! The cluster's own registry.
+//! Cluster registry configuration.
 
 use super::*;
 
@@ -32,7 +32,7 @@ async fn stores_single_registry_and_redacts_password() {
     let cluster = cluster::get(&context, GetClusterRequest {}).await.unwrap().cluster.unwrap();
     assert!(cluster.registry.unwrap().auth.unwrap().password.is_empty());
     let error = set(&context, Some(test_registry())).await.unwrap_err().to_string();
-    assert!(error.contains("already, localhost:5000"), "{error}");
+    assert!(error.contains("already has a registry at localhost:5000"), "{error}");
     set(&context, None).await.unwrap();
     set(&context, Some(test_registry())).await.unwrap();
 }
@@ -44,14 +44,15 @@ async fn rejects_invalid_registry() {
         let error = set(&context, Some(registry)).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     };
-    assert_rejected(ClusterRegistry { hosts: Vec::new(), ..test_registry() }, "1 to 256 names")
+    assert_rejected(ClusterRegistry { hosts: Vec::new(), ..test_registry() }, "1 to 256 hostnames")
         .await;
     for host in ["localhost", "a b:1", "x/y:1"] {
         assert_rejected(
             ClusterRegistry { hosts: vec![host.into()], ..test_registry() },
-            "want HOST:PORT",
+            "expected HOST:PORT",
         )
         .await;
     }
-    assert_rejected(ClusterRegistry { auth: None, ..test_registry() }, "open to everybody").await;
+    assert_rejected(ClusterRegistry { auth: None, ..test_registry() }, "credentials are required")
+        .await;
 }

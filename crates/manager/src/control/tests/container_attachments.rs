@@ -1,4 +1,4 @@
-//! Containers of nodes' users in networks of the cluster.
+//! Standalone containers attached to swarm networks.
 
 use tonic::Code;
 
@@ -19,7 +19,7 @@ fn with_address(address: &str, attachment: ContainerAttachment) -> ContainerAtta
     ContainerAttachment { address: address.into(), ..attachment }
 }
 
-/// Two nodes, an attachable network and one that is not.
+/// Creates two nodes, one attachable network and one non-attachable network.
 fn world() -> World {
     let mut world = World::new(&["a", "b"]);
     world.network("app", |spec| spec.attachable = true);
@@ -28,7 +28,7 @@ fn world() -> World {
     world
 }
 
-/// Names a node's guests in place of those of an earlier edition.
+/// Replaces a node's attachments, based on `base_version`.
 async fn sync(
     service: &AttachmentService,
     node: &str,
@@ -64,7 +64,7 @@ async fn attachments_hold_unique_addresses_until_removed() {
     world.service("web", 3, |s| on_network(s, "app"));
     world.run_passes();
     assert!(world.tasks("web").iter().all(|task| !addresses.contains(&task.networks[0].address)));
-    // The answer did not reach the node: it asks again, and has the same.
+    // A retry after a lost response returns the same attachments.
     let retry = sync(&service, "a", first.version, vec![attachment("c1", "app")]).await;
     assert_eq!((retry.version, &retry.attachments), (first.version, &first.attachments));
     sync(&service, "a", first.version, Vec::new()).await;

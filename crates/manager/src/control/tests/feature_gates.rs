@@ -1,9 +1,9 @@
-//! Clusters in which not every node has the newest release.
+//! Feature gating in mixed-version clusters.
 
 use super::services::{create_service, spec, update_request};
 use super::*;
 
-/// Stores a node as an upgraded or an older one describes itself.
+/// Stores a node with the given feature level.
 async fn add(context: &ControlContext, id: &str, role: NodeRole, feature_level: u32) {
     let engine = EngineDescription { version: "0.9".into(), ..EngineDescription::default() };
     let description = NodeDescription {

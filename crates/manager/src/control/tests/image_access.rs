@@ -1,4 +1,4 @@
-//! The image restrictions that are stored with an operator's services.
+//! Image restrictions stored with an operator's services.
 
 use super::services::{create_service, spec, update_request};
 use super::*;

@@ -1,4 +1,4 @@
-//! Requests on networks: subnets, their growth, and what is refused.
+//! Network requests: subnet validation, expansion and removal.
 
 use super::*;
 
@@ -36,8 +36,9 @@ async fn allows_overlap_unless_service_uses_both() {
     };
     let request = CreateNetworkRequest { spec: Some(spec) };
     let warnings = network::create(&context, request).await.unwrap().warnings;
-    let expected = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: no service \
-                  can be on both";
+    let expected = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: a \
+     service cannot \
+         attach to both";
     assert_eq!(warnings, [expected]);
     let both = service_on("both", &["front", "back"]);
     let error = service::create(&context, both).await.unwrap_err().to_string();
@@ -80,9 +81,9 @@ async fn warns_about_subnet_overlapping_host_route() {
         let request = CreateNetworkRequest { spec: Some(spec) };
         network::create(&context, request).await.unwrap().warnings
     };
-    let expected = "subnet 10.0.32.0/20 overlaps with 10.0.32.0/24, which node w1 (and 1 more) \
-                  reaches by a route of its own: containers of network db cannot reach what is \
-                  there";
+    let expected = "subnet 10.0.32.0/20 overlaps with host route 10.0.32.0/24 on node w1 (and 1 \
+     more): \
+         containers in network db cannot reach hosts on that route";
     assert_eq!(create("db", "10.0.32.0/20").await, [expected]);
     assert!(create("app", "10.0.64.0/20").await.is_empty());
 }
@@ -98,14 +99,14 @@ async fn rejects_invalid_macvlan_settings() {
     type Change = fn(&mut NetworkSpec);
     let cases: [(&str, Change); 7] = [
         ("--opt parent=LINK", |s| s.driver_opts.clear()),
-        ("needs --subnet", |s| s.ipam.clear()),
+        ("requires --subnet", |s| s.ipam.clear()),
         ("parent \"a/b\"", |s| drop(s.driver_opts.insert("parent".into(), "a/b".into()))),
-        ("IPv6 of macvlan networks is not built yet", |s| s.ipv6 = true),
+        ("IPv6 is not supported on macvlan networks", |s| s.ipv6 = true),
         ("option mtu=1400 is not supported by driver macvlan", |s| {
             s.driver_opts.insert("mtu".into(), "1400".into());
         }),
         ("the ingress network must be overlay", |s| s.ingress = true),
-        ("known here: overlay, bridge, macvlan", |s| s.driver = "ipvlan".into()),
+        ("supported drivers: overlay, bridge, macvlan", |s| s.driver = "ipvlan".into()),
     ];
     for (expected, change) in cases {
         let error = create_error(&context, |s| {
@@ -145,7 +146,7 @@ async fn rejects_invalid_subnets() {
         ("nonsense", &["subnet nonsense is not valid"], false),
         ("10.1.0.0/30", &["10.1.0.0/30 is too small", "/29"], false),
         ("10.1.0.1/24", &["did you mean 10.1.0.0/24"], false),
-        ("fd00::/64", &["fd00::/64 needs IPv6", "--ipv6"], false),
+        ("fd00::/64", &["fd00::/64 requires IPv6", "--ipv6"], false),
         ("fd00::/112", &["fd00::/112 is too small", "/96"], true),
         ("fd00::1/64", &["did you mean fd00::/64"], true),
         ("", &["every ip-range or gateway must have a corresponding subnet"], false),
@@ -178,7 +179,7 @@ async fn rejects_mtu_out_of_range() {
         });
         let error = error.await;
         assert!(
-            error.contains(&format!("mtu {value} is out of range, want 576 to 65425")),
+            error.contains(&format!("mtu {value} is out of range, expected 576 to 65425")),
             "{error}"
         );
     }
@@ -218,10 +219,10 @@ async fn subnets_can_expand_but_not_shrink() {
     update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap();
     for shrunk in ["10.9.0.0/25", "10.10.0.0/16"] {
         let error = update(&context, "front", |s| s.ipam[0] = subnet(shrunk)).await.unwrap_err();
-        assert!(error.to_string().contains("10.9.0.0/24 can only grow"), "{error}");
+        assert!(error.to_string().contains("10.9.0.0/24 can only be expanded"), "{error}");
     }
     let error = update(&context, "front", |s| s.internal = true).await.unwrap_err().to_string();
-    assert_eq!(error, "network front: only updates to labels, and subnets that grow, are allowed");
+    assert_eq!(error, "network front: only label updates and subnet expansion are allowed");
     let labeled = update(&context, "front", |s| {
         s.annotations.as_mut().unwrap().labels.insert("a".into(), "b".into());
     });
@@ -236,7 +237,10 @@ async fn rejects_expansion_overlapping_service_network() {
     service::create(&context, service_on("both", &["front", "back"])).await.unwrap();
     let error = update(&context, "front", |s| s.ipam[0] = subnet("10.9.0.0/16")).await.unwrap_err();
     let error = error.to_string();
-    assert!(error.contains("back") && error.contains("service both is on both"), "{error}");
+    assert!(
+        error.contains("back") && error.contains("service both is attached to both"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -250,7 +254,7 @@ async fn removed_network_name_is_reusable_immediately() {
     let by_id = GetNetworkRequest { network: old.id.clone() };
     assert!(network::get(&context, by_id).await.is_err());
     let listed = network::list(&context, ListNetworksRequest::default()).await.unwrap().networks;
-    assert_eq!(listed.len(), 1, "the ingress network is left");
+    assert_eq!(listed.len(), 1, "only the ingress network should remain");
     let new = create_network(&context, "net", "").await.unwrap();
     assert_ne!(new.id, old.id);
     service::create(&context, service_on("web", &["net"])).await.unwrap();

@@ -1,4 +1,4 @@
-//! Requests on nodes: demotion and removal.
+//! Node requests: demotion, removal and labels.
 
 use super::*;
 
@@ -62,8 +62,7 @@ async fn manager_must_be_demoted_before_removal() {
     add(&context, Node { spec: Some(NodeSpec::default()), ..demoted }).await;
     let removal = RemoveNodeRequest { node: "m2".into(), force: true };
     let error = node::remove(&context, removal).await.unwrap_err();
-    let expected =
-        "node m2 is being demoted, and can be removed when that is done: try again in a moment";
+    let expected = "node m2 is being demoted and can be removed afterwards: try again in a moment";
     assert_eq!(error.to_string(), expected);
 }
 
@@ -98,7 +97,7 @@ async fn rejects_label_with_constraint_prefix() {
     };
     let error = node::update(&context, labeled("node.labels.db")).await.unwrap_err();
     let expected =
-        "invalid label node.labels.db: name it db; constraints find it as node.labels.db";
+        "invalid label node.labels.db: use db, which constraints reference as node.labels.db";
     assert_eq!(error.to_string(), expected);
     node::update(&context, labeled("db")).await.unwrap();
 }

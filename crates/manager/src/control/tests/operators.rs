@@ -1,4 +1,4 @@
-//! What operators may change, and what their containers may have.
+//! Operator authorization: writable objects and permitted container settings.
 
 mod host_access;
 mod names;
@@ -8,7 +8,7 @@ mod quotas;
 use super::services::{publishing, spec, update_request};
 use super::*;
 
-/// A context of root, and one of an operator of the same cluster who has these stacks.
+/// Returns contexts for root and for an operator with the given stacks.
 async fn contexts(stacks: &[&str]) -> (ControlContext, ControlContext) {
     let root = context().await;
     let client = ApiClient {
@@ -61,7 +61,7 @@ fn attach(spec: &mut ServiceSpec, network: &str, aliases: &[&str]) {
     spec.task.as_mut().unwrap().networks.push(attachment);
 }
 
-/// Updates the service of this name with an edited copy of its spec.
+/// Applies `change` to the spec of the named service and submits the update.
 async fn edit(
     context: &ControlContext,
     name: &str,
@@ -121,7 +121,7 @@ async fn operator_can_only_change_services_in_assigned_stacks() {
     let remove = |id: &str| service::remove(&ci, RemoveServiceRequest { service: id.into() });
     let error = remove(&blog.id).await.unwrap_err();
     assert!(matches!(error, ApiError::Denied(_)), "{error}");
-    // Nor does he take over what others have, or give away what he has.
+    // An operator cannot move a service into or out of its stacks.
     for (service, stack) in [(&blog, "shop"), (&web, "blog")] {
         let moved = ServiceSpec {
             annotations: stack_annotations(service.name(), stack),
@@ -191,7 +191,7 @@ async fn operator_cannot_request_host_access() {
         if is_allowed {
             continue;
         }
-        // He may scale what an admin has made so, and not change what runs there.
+        // An operator may scale such a service created by an admin, but not change its image.
         let service = create_service(&root, spec.clone()).await.unwrap();
         let mode = service_spec::Mode::Replicated(ReplicatedMode { replicas: 3 });
         let mut scaled = ServiceSpec { mode: Some(mode), ..service.spec.clone().unwrap() };
@@ -220,7 +220,7 @@ async fn operator_can_only_mount_volumes_of_assigned_stacks() {
         ("data", false),
         ("shop_cache", false),
         ("shop_db_data", false),
-        // No service has it now.
+        // Not currently used by any service.
         ("shop_db_former", false),
         ("shop_{{\"db_data\"}}", false),
     ]
@@ -242,7 +242,7 @@ async fn operator_cannot_use_privileged_ports_or_raise_priority() {
             assert_eq!(created.is_ok(), is_allowed, "{port}: {created:?}");
             let service = match created {
                 Ok(service) => service,
-                // What an admin has given stays.
+                // A grant from an admin is preserved.
                 Err(_) => create_service(&root, spec).await.unwrap(),
             };
             let changed = ServiceSpec { priority: -1, ..service.spec.clone().unwrap() };

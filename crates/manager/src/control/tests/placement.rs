@@ -1,4 +1,4 @@
-//! Questions about placement: answered as the passes would decide, and nothing is written.
+//! Placement explanations and dry runs, which must match the reconciler and perform no writes.
 
 use tokio_util::sync::CancellationToken;
 
@@ -6,7 +6,7 @@ use super::services::{create_service, spec, update_request};
 use super::*;
 use crate::reconcile;
 
-/// The API of a swarm whose nodes are ready and have this much memory.
+/// Returns a context with ready nodes that have the given memory in bytes.
 pub async fn with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
     let context = context().await;
     for (id, memory_bytes) in nodes {
@@ -27,7 +27,7 @@ pub async fn with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
     context
 }
 
-/// A service whose tasks each reserve so much memory.
+/// Returns a service spec that reserves `memory_bytes` per task.
 fn reserving(name: &str, replicas: u64, memory_bytes: i64) -> ServiceSpec {
     let mut desired = spec(name);
     desired.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
@@ -43,7 +43,7 @@ async fn simulate(
     let before = context.store.view().version();
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = dry_run::simulate(context, request).await.unwrap();
-    assert_eq!(context.store.view().version(), before, "it wrote something");
+    assert_eq!(context.store.view().version(), before, "dry run should not write to the store");
     assert!(!response.incomplete);
     response
 }
@@ -53,7 +53,7 @@ fn placements(response: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
     slots.map(|s| (s.name.as_str(), s.node_before.as_str(), s.node_after.as_str())).collect()
 }
 
-/// As time goes by in the real swarm.
+/// Runs the reconciler on the real store until it converges.
 pub async fn converge(context: &ControlContext) {
     let (now, cancel) = (context.clock.now_nanos(), CancellationToken::new());
     assert!(reconcile::simulate(&context.store, now, &cancel).await.unwrap());
@@ -115,7 +115,7 @@ async fn dry_run_node_failure_reports_rescheduling() {
     let mut global = spec("agent");
     global.mode = Some(service_spec::Mode::Global(GlobalMode {}));
     create_service(&context, global).await.unwrap();
-    // Its tasks have done their work on both nodes.
+    // This job completes on both nodes.
     let job_mode = ReplicatedJobMode { max_concurrent: 2, total_completions: 2 };
     let mut job = spec("done");
     job.mode = Some(service_spec::Mode::ReplicatedJob(job_mode));
@@ -126,7 +126,10 @@ async fn dry_run_node_failure_reports_rescheduling() {
     let reasons: Vec<&str> = response.slots.iter().map(|s| s.reason.as_str()).collect();
     assert_eq!(response.slots.len(), 3, "{response:?}");
     assert_eq!(targets.iter().filter(|target| **target == "n2-host").count(), 1, "{response:?}");
-    assert!(reasons.contains(&"it belongs to this node, and returns with it"), "{response:?}");
+    assert!(
+        reasons.contains(&"bound to this node; resumes when the node recovers"),
+        "{response:?}"
+    );
     assert!(reasons.iter().any(|reason| reason.starts_with("no suitable node")), "{response:?}");
 }
 
@@ -211,9 +214,9 @@ async fn explains_service_without_tasks() {
     let placement = constrained.task.as_mut().unwrap().placement.get_or_insert_default();
     placement.constraints = vec!["node.labels.disk==ssd".into()];
     for (desired, expected) in [
-        (ServiceSpec { schedule, ..mode(job) }, "it runs next at 1970-01-13 02:30 UTC"),
-        (constrained, "no node that takes tasks satisfies its constraints"),
-        (reserving("web", 0, 0), "it is to have 0 replicas"),
+        (ServiceSpec { schedule, ..mode(job) }, "next run is at 1970-01-13 02:30 UTC"),
+        (constrained, "no available node satisfies the placement constraints"),
+        (reserving("web", 0, 0), "the service is scaled to 0 replicas"),
     ] {
         let request = CreateServiceRequest { spec: Some(desired.clone()), ..Default::default() };
         let change = simulate_change_request::Change::CreateService(request);
@@ -260,7 +263,7 @@ async fn explains_task_by_name_as_if_unplaced() {
     assert_eq!(fits, [("n1-host", 1), ("n2-host", 0)]);
     assert_eq!(response.nodes[1].failed_filters, ["60MiB memory wanted, 10MiB of 10MiB free"]);
     assert!(response.nodes.iter().all(|node| !node.has_volumes));
-    // One more of it would fit nowhere.
+    // An additional replica would not fit on any node.
     let response = explain("web").await.unwrap();
     assert!(response.nodes.iter().all(|node| node.rank == 0));
     for reference in ["web.2", "other", "other.1"] {
@@ -280,7 +283,7 @@ async fn global_desired_count_ignores_task_failures() {
         let counts = service::get(&context, request).await.unwrap().counts.unwrap();
         (counts.running, counts.desired)
     };
-    assert_eq!(counts().await, (0, 2), "before there are any");
+    assert_eq!(counts().await, (0, 2), "before tasks are created");
     converge(&context).await;
     assert_eq!(counts().await, (2, 2));
     let tasks: Vec<Task> = context.store.view().tasks_of_service(&service.id).cloned().collect();
@@ -288,7 +291,7 @@ async fn global_desired_count_ignores_task_failures() {
         task.status.get_or_insert_default().set_state(TaskState::Rejected);
         context.write(|tx| Ok(tx.update(task.clone())?)).await.unwrap();
     }
-    assert_eq!(counts().await, (0, 2), "while the next ones are still to come");
+    assert_eq!(counts().await, (0, 2), "before replacements are created");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Requests that are sent again: carried out once, answered alike.
+//! Idempotency of retried requests.
 
 use super::*;
 
@@ -17,7 +17,7 @@ async fn retried_update_returns_same_response() {
     let first = secret::update(&call, update.clone()).await.unwrap();
     let retry = secret::update(&call, update.clone()).await.unwrap();
     assert_eq!(first, retry);
-    // The same update as a request of its own is based on what is no more.
+    // The same update with a new request ID is based on an outdated version.
     let other = with_request_id(&context, "update_secret", "r2");
     let error = secret::update(&other, update).await.unwrap_err();
     assert_eq!(Status::from(error).code(), tonic::Code::Aborted);
@@ -33,7 +33,7 @@ async fn retried_removal_preserves_recreated_object() {
     create_secret(&context, "password").await;
     secret::remove(&call, removal.clone()).await.unwrap();
     assert!(context.view().await.unwrap().by_name::<Secret>("password").is_some());
-    // Nor does it stand in the way of another kind of call under its name.
+    // The same request ID does not suppress a different RPC.
     let update = RemoveSecretRequest { secret: "nothing".into() };
     let error =
         secret::remove(&with_request_id(&context, "other", "r1"), update).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Requests on services: what is stored, refused, rolled back and removed.
+//! Service requests: validation, storage, rollback and removal.
 
 use super::*;
 
@@ -123,7 +123,7 @@ async fn port_conflict_names_both_services() {
             "port '8080' of service 'api' is already in use by service 'web' as an ingress port"
         );
     }
-    // The scheduler keeps two host-published ports apart.
+    // The scheduler places conflicting host-mode ports on different nodes.
     create_service(&context, publishing("a", 9000, PublishMode::Host)).await.unwrap();
     create_service(&context, publishing("b", 9000, PublishMode::Host)).await.unwrap();
 }
@@ -246,9 +246,9 @@ async fn removes_large_service_across_multiple_commits() {
         };
         context.write(write).await.unwrap();
         passes += 1;
-        assert!(passes < 20, "{} tasks are left", remaining());
+        assert!(passes < 20, "{} tasks remain", remaining());
     }
-    assert!(passes > 1, "they do not fit into one commit");
+    assert!(passes > 1, "removal should need more than one commit");
 }
 
 #[tokio::test]

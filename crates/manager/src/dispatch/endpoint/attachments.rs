@@ -1,5 +1,5 @@
-//! What nodes are told of each other's guests, which belong to no service: on each network, one endpoint for all of a node's. It
-//! has the node's id in place of a service's, and no name.
+//! Endpoint assignments for attached containers, which belong to no service. All of a node's containers on one network
+//! share an unnamed endpoint that uses the node ID as its service ID.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use swarm_raft_store::View;
 
 use super::short_id;
 
-/// The guests of a node on each of their networks. Nobody is led to those of a node that is down.
+/// Returns the per-network endpoints of a node's attached containers. Empty if the node is down.
 pub(super) fn node_endpoints(view: &View, node_id: &str) -> Vec<EndpointAssignment> {
     let Some(node) = view.get::<Node>(node_id).filter(|node| !node.is_down()) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! What nodes are told, as a function of the view.
+//! Computation of node assignments from a view.
 
 use prost::bytes::Bytes;
 use swarm_api::assignment::Item;
@@ -42,7 +42,7 @@ fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
     items.filter_map(|item| if let Item::Peer(peer) = item { Some(peer) } else { None }).collect()
 }
 
-/// `web` on `a` in network `app` with a secret and a published port; nothing on `b`.
+/// Runs `web` on node `a` in network `app`, with a secret and a published port. Node `b` is idle.
 fn world() -> World {
     let mut world = World::new(&["a"]);
     world.network("app", |_| {});
@@ -108,7 +108,7 @@ fn stopping_or_down_task_is_not_ready() {
     assert!(!ready(&world));
     world.set_state("a", NodeState::NodeReady);
     world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
-    assert!(!ready(&world), "still routable, for what is under way");
+    assert!(!ready(&world), "task should be routable for existing connections but not ready");
     world.report("t0001", TaskState::Shutdown);
     assert!(endpoint(&world, "b", ("web", "ingress")).unwrap().backends.is_empty());
 }
@@ -121,11 +121,14 @@ fn removed_service_remains_until_tasks_stop() {
     world.remove::<swarm_api::Service>("web");
     world.run_passes();
     let after = web_endpoint(&world, "a", "app").unwrap();
-    assert!(after.pending_delete && after.backends[0].ready, "who stops with it reaches it");
+    assert!(
+        after.pending_delete && after.backends[0].ready,
+        "other stopping tasks should still reach it"
+    );
     assert_eq!(after.backends[0].address, before.backends[0].address);
     assert_eq!((after.virtual_ip, after.aliases), (before.virtual_ip, before.aliases));
     let published = web_endpoint(&world, "b", "ingress").unwrap();
-    assert!(published.ports.is_empty(), "another service may have its port");
+    assert!(published.ports.is_empty(), "ports should be released for other services");
     world.report("t0001", TaskState::Shutdown);
     assert_eq!(web_endpoint(&world, "a", "app"), None);
 }
@@ -155,11 +158,11 @@ fn abandoned_task_on_down_node_is_unroutable() {
     let has_backend =
         |world: &World| !endpoint(world, "b", ("web", "ingress")).unwrap().backends.is_empty();
     world.set_state("a", NodeState::NodeDown);
-    assert!(has_backend(&world), "nobody stands in for it yet");
+    assert!(has_backend(&world), "task should remain until it is replaced");
     world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
     assert!(!has_backend(&world));
     world.set_state("a", NodeState::NodeReady);
-    assert!(has_backend(&world), "it is there, and drained like any other");
+    assert!(has_backend(&world), "task on a recovered node should be drained normally");
 }
 
 #[test]
@@ -213,9 +216,15 @@ fn endpoints_are_cached_until_changed() {
     assert!(Arc::ptr_eq(&first, &lookup(&world)));
     let other_task = world.store.view().tasks_of_service("lonely").next().unwrap().id.clone();
     world.report(&other_task, TaskState::Complete);
-    assert!(Arc::ptr_eq(&first, &lookup(&world)), "another service is not its concern");
+    assert!(
+        Arc::ptr_eq(&first, &lookup(&world)),
+        "another service should not invalidate the cache"
+    );
     world.set_state("b", NodeState::NodeDown);
-    assert!(Arc::ptr_eq(&first, &lookup(&world)), "nor is a node without its tasks");
+    assert!(
+        Arc::ptr_eq(&first, &lookup(&world)),
+        "a node without its tasks should not invalidate the cache"
+    );
     world.set_state("a", NodeState::NodeDown);
     assert!(!lookup(&world)[0].backends[0].ready);
     world.remove::<swarm_api::Service>("web");

@@ -168,7 +168,7 @@ async fn worker_ports_do_not_block_service_updates() {
         let warnings = fixture.publish(port).await.unwrap();
         assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
     }
-    // A manager's ports block only what is added.
+    // A manager's ports block only newly added ports.
     let claim = NodeDescription { client_ports: vec![8080, 443], ..honest("m1", "192.0.2.1") };
     let _session = fixture.register(MANAGER, claim).await.unwrap();
     fixture.publish(9000).await.unwrap();

@@ -1,4 +1,4 @@
-//! A task that is to stop waits until no node leads new connections to it.
+//! A stopping task waits until no node routes new connections to it.
 
 use futures::FutureExt;
 use swarm_api::{AwaitDrainedRequest, NetworksAppliedRequest};
@@ -6,7 +6,7 @@ use swarm_api::{AwaitDrainedRequest, NetworksAppliedRequest};
 use super::*;
 use crate::reconcile::tests::publish;
 
-/// A service with a published port, whose one task runs on `a`.
+/// Creates a service with a published port and one task on `a`.
 fn world() -> World {
     let mut world = World::new(&["a"]);
     world.service("web", 1, |spec| publish(spec, 80, 8080));
@@ -33,7 +33,7 @@ impl Term {
     }
 }
 
-/// Version of the newest message.
+/// Drains the stream and returns the latest version.
 async fn read(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -> u64 {
     let mut version = stream.next().await.unwrap().unwrap().results_in;
     sleep_secs(0.1).await;
@@ -51,7 +51,7 @@ async fn drain_waits_for_all_nodes_to_apply() {
     let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
     term.apply(&a, read(&mut to_a).await).await;
     term.apply(&b, read(&mut to_b).await).await;
-    // Nothing is under way: that costs no message.
+    // With no pending changes, draining needs no message.
     term.drained(&a, "ingress").await.unwrap();
     let task = world.store.view().tasks_of_service("web").next().unwrap().id.clone();
     world.edit::<Task>(&task, |t| t.set_desired_state(TaskState::Shutdown));
@@ -64,7 +64,7 @@ async fn drain_waits_for_all_nodes_to_apply() {
         term.apply(&a, read(&mut to_a).await).await;
         let version = read(&mut to_b).await;
         sleep_secs(1.0).await;
-        // An earlier version is no word about this change.
+        // Acknowledging an earlier version does not cover this change.
         term.apply(&b, version - 1).await;
         sleep_secs(1.0).await;
         term.apply(&b, version).await;
@@ -94,7 +94,7 @@ async fn drain_skips_down_and_unrelated_nodes() {
         drained = term.drained(&a, "ingress") => drained.unwrap(),
         () = beat(None) => {}
     }
-    // Once it is back, it has yet to hear of the change.
+    // After reconnecting, the node must apply the change.
     let silent = term.open("b").await;
     let _never_applied = term.assignments(&silent).await;
     let beating = async {

@@ -1,4 +1,4 @@
-//! Sessions: who gets one, what it says, how it ends, and who counts as alive.
+//! Session registration, messages, termination and liveness.
 
 use std::sync::OnceLock;
 
@@ -111,7 +111,7 @@ async fn session_opens_before_node_is_marked_ready() {
     let slot: Arc<OnceLock<Dispatcher>> = Arc::default();
     let had_session: Arc<Mutex<Vec<bool>>> = Arc::default();
     let (dispatcher, recorded, time) = (Arc::clone(&slot), Arc::clone(&had_session), clock());
-    // Each write asks for the time just before.
+    // Each write reads the clock first.
     let probe_clock = Clock::new(move || {
         let has_session = dispatcher.get().map(|d| d.shared.sessions.contains("a"));
         recorded.lock().extend(has_session);
@@ -130,7 +130,10 @@ async fn session_opens_before_node_is_marked_ready() {
     assert_eq!(*had_session.lock(), [true]);
     assert_eq!(state(&world, "a"), NodeState::NodeReady);
     dispatcher.session(request_from("stranger", SessionRequest::default())).await.err().unwrap();
-    assert!(!dispatcher.shared.sessions.contains("stranger"), "who cannot register has no session");
+    assert!(
+        !dispatcher.shared.sessions.contains("stranger"),
+        "failed registration should not leave a session"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,10 +148,14 @@ async fn heartbeat_restores_ready_state() {
         term.heartbeat(&agent).await.unwrap();
         assert_eq!(state(&world, "a"), NodeState::NodeReady);
         let since = world.get_node("a").status.unwrap().since;
-        assert!(since.is_some(), "and since when is known");
+        assert!(since.is_some(), "transition time should be recorded");
         let version = world.store.view().version();
         term.heartbeat(&agent).await.unwrap();
-        assert_eq!(world.store.view().version(), version, "being ready costs no commit");
+        assert_eq!(
+            world.store.view().version(),
+            version,
+            "heartbeat of a ready node should not commit"
+        );
     }
 }
 
@@ -162,7 +169,11 @@ async fn new_leader_grants_discovery_grace_period() {
     assert_eq!(state(&world, "a"), NodeState::NodeDown);
     world.node("late");
     sleep_secs(8.0).await;
-    assert_eq!(state(&world, "late"), NodeState::NodeReady, "its time begins with its arrival");
+    assert_eq!(
+        state(&world, "late"),
+        NodeState::NodeReady,
+        "grace period should start when the node is added"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,7 +187,11 @@ async fn restart_grace_applies_across_leader_change() {
     sleep_secs(0.2).await;
     assert_eq!(state(&world, "a"), NodeState::NodeDisconnected);
     sleep_secs(13.7).await;
-    assert_eq!(state(&world, "a"), NodeState::NodeDisconnected, "its containers go on");
+    assert_eq!(
+        state(&world, "a"),
+        NodeState::NodeDisconnected,
+        "node should not be down during the restart grace period"
+    );
     sleep_secs(0.6).await;
     assert_eq!(state(&world, "a"), NodeState::NodeDown);
     world.set_state("a", NodeState::NodeDisconnected);
@@ -214,10 +229,13 @@ async fn stuck_agent_does_not_block_shutdown() {
         world.label("a", "n", &i.to_string());
         sleep_secs(0.01).await;
     }
-    assert_eq!(agent.session, agent.first.session_id, "it is there and takes nothing");
+    assert_eq!(
+        agent.session, agent.first.session_id,
+        "agent should still be connected without reading"
+    );
     term.cancel();
     let result = tokio::time::timeout(Duration::from_secs(1), running).await;
-    result.expect("it ends in time").unwrap().unwrap();
+    result.expect("dispatcher should stop in time").unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -228,7 +246,7 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
     let mut messages = term.dispatcher.session(request).await.unwrap().into_inner();
     let session_id = messages.next().await.unwrap().unwrap().session_id;
     let beat = async |issuer: &str, ahead: i64| {
-        // A session writes once a second.
+        // Writes are limited to one per second per session.
         tokio::time::advance(Duration::from_millis(1_100)).await;
         let now = term.dispatcher.shared.clock.now_nanos();
         let request = HeartbeatRequest {
@@ -245,12 +263,12 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
     assert_eq!(beat("old", 0).await, ("old".into(), 0));
     let version = world.store.view().version();
     assert_eq!(beat("old", 1).await, ("old".into(), 0));
-    assert_eq!(world.store.view().version(), version, "nothing new");
+    assert_eq!(world.store.view().version(), version, "unchanged heartbeat should not commit");
     assert_eq!(beat("new", 0).await, ("new".into(), 0));
     let (_, skew) = beat("new", 7_200).await;
     assert!((7_190..=7_200).contains(&skew), "{skew}");
     assert_eq!(beat("new", 0).await, ("new".into(), 0));
-    // No clock shows this, but a node may say so.
+    // A node may report an impossible timestamp.
     let sent_at = Some(Timestamp { seconds: i64::MIN, nanos: 0 });
     let session_id = session_id.clone();
     let request = HeartbeatRequest { session_id, sent_at, ..HeartbeatRequest::default() };
@@ -286,7 +304,7 @@ async fn heartbeat_updates_host_routes_and_mtu() {
     let changed = (vec!["10.0.3.0/24".to_owned(), "10.7.0.0/16".to_owned()], 1400);
     assert_eq!(stored(), changed);
     beat(None).await;
-    assert_eq!(stored(), changed, "nothing said is nothing new");
+    assert_eq!(stored(), changed, "omitted description should keep the stored values");
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,7 +328,7 @@ async fn singleton_lease_shortens_heartbeat_period() {
     }
 }
 
-/// Registers a node that says this of itself, from an address.
+/// Registers a node with `description` from the address `remote`.
 async fn register(
     term: &Term,
     node: &str,
@@ -335,13 +353,13 @@ async fn rejects_address_of_another_live_node() {
     let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
     let status =
         register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.1")).await.err().unwrap();
-    assert!(status.message().contains("10.0.0.1 is that of node w1 (w1)"), "{status:?}");
+    assert!(status.message().contains("10.0.0.1 is already used by node w1 (w1)"), "{status:?}");
     assert_eq!(state(&world, "w2"), NodeState::NodeDown);
     assert_eq!(world.get_node("w2").status.unwrap().message, status.message());
     assert_eq!(world.get_node("w2").description.unwrap().data_path_addr, "");
     assert_eq!(state(&world, "w1"), NodeState::NodeReady);
     let _w2 = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.2")).await.unwrap();
-    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "with its own it is welcome");
+    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "a unique address should be accepted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -354,7 +372,7 @@ async fn address_owner_evicts_false_claimant() {
     assert_eq!(state(&world, "w2"), NodeState::NodeDown);
     assert!(!term.dispatcher.shared.sessions.contains("w2"));
     let retry = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.1")).await;
-    assert!(retry.err().unwrap().message().contains("is that of node w1"));
+    assert!(retry.err().unwrap().message().contains("is already used by node w1"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -376,19 +394,19 @@ async fn hostname_belongs_to_first_claimant() {
     let term = start_term(&world.store);
     let has_conflict = |id: &str| world.get_node(id).status.unwrap().hostname_conflict;
     let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
-    // A clone joins all the same.
+    // A node with a duplicate hostname can still join.
     let _w2 = register(&term, "w2", "10.0.0.2", described_as("W1", "")).await.unwrap();
     assert_eq!((has_conflict("w1"), has_conflict("w2")), (false, true));
     assert_eq!(state(&world, "w2"), NodeState::NodeReady);
     let _again = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
-    assert!(!has_conflict("w1"), "it stays so when the first one registers again");
+    assert!(!has_conflict("w1"), "owner should keep the hostname after reregistering");
     let _other = register(&term, "w1", "10.0.0.1", described_as("other", "")).await.unwrap();
-    assert!(!has_conflict("w2"), "the first one is called otherwise now");
+    assert!(!has_conflict("w2"), "hostname should pass on after the owner is renamed");
     let _w3 = register(&term, "w3", "10.0.0.3", described_as("w1", "")).await.unwrap();
     assert!(has_conflict("w3"));
 }
 
-/// With an address for containers that the node does not speak from.
+/// Returns a description with a data path address that differs from the node's source address.
 fn with_separate_data_path(hostname: &str, listen: &str, data_path_addr: &str) -> NodeDescription {
     NodeDescription {
         listen_addr: format!("{listen}:2377"),
@@ -407,15 +425,15 @@ async fn address_is_reserved_during_host_restart() {
     sleep_secs(16.0).await;
     assert_eq!(state(&world, "w1"), NodeState::NodeDown);
     let status = register(&term, "w2", "10.0.0.2", other()).await.err().unwrap();
-    assert!(status.message().contains("10.9.0.1 is that of node w1"), "{status}");
-    assert!(status.message().ends_with("remove that node if it does not come back"), "{status}");
-    // The host itself may be another node by now.
+    assert!(status.message().contains("10.9.0.1 is already used by node w1"), "{status}");
+    assert!(status.message().ends_with("remove that node if it is permanently down"), "{status}");
+    // The same host may rejoin as a new node.
     let new = register(&term, "new", "10.0.0.1", original()).await.unwrap();
     assert_eq!(state(&world, "new"), NodeState::NodeReady);
     drop(new);
     sleep_secs(16.0 * 60.0).await;
     register(&term, "w2", "10.0.0.2", other()).await.unwrap();
-    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "nobody comes back");
+    assert_eq!(state(&world, "w2"), NodeState::NodeReady, "reservation should have expired");
 }
 
 #[tokio::test(start_paused = true)]
@@ -449,9 +467,9 @@ async fn renamed_node_does_not_inherit_hostname() {
     let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
     let _w2 = register(&term, "w2", "10.0.0.2", described_as("w1", "")).await.unwrap();
     let _other = register(&term, "w1", "10.0.0.1", described_as("other", "")).await.unwrap();
-    assert!(has_conflict(), "the name is free, and is not passed on");
+    assert!(has_conflict(), "released hostname should not pass to a renamed node");
     let _removed = register(&term, "w2", "10.0.0.2", described_as("gone", "")).await.unwrap();
-    assert!(has_conflict(), "what is pinned to a removed node is not for others");
+    assert!(has_conflict(), "hostname of a removed node should not be claimable");
     let _original = register(&term, "w2", "10.0.0.2", described_as("w2", "")).await.unwrap();
     assert!(!has_conflict());
 }
@@ -479,10 +497,10 @@ async fn rejects_duplicate_key_unless_same_host() {
         NodeDescription { tunnel_keys, ..described_as(hostname, addr) }
     };
     register(&term, "w1", "10.0.0.1", keyed("w1", "10.0.0.1")).await.unwrap();
-    // Its daemon was started again, and does not know its keys yet.
+    // The daemon restarted and has not loaded its keys yet.
     let w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
     let status = register(&term, "w2", "10.0.0.2", keyed("w2", "10.0.0.2")).await.err().unwrap();
-    assert!(status.message().contains("is that of node w1 (w1)"), "{status}");
+    assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
     let mut w2 = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.2")).await.unwrap();
     let session_id = w2.next().await.unwrap().unwrap().session_id;
     let beat = HeartbeatRequest {
@@ -491,7 +509,7 @@ async fn rejects_duplicate_key_unless_same_host() {
         ..HeartbeatRequest::default()
     };
     let status = term.dispatcher.heartbeat(request_from("w2", beat)).await.err().unwrap();
-    assert!(status.message().contains("is that of node w1 (w1)"), "{status}");
+    assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
     drop(w1);
     sleep_secs(2.0).await;
     let _new = register(&term, "new", "10.0.0.1", keyed("w1", "10.0.0.1")).await.unwrap();

@@ -1,4 +1,4 @@
-//! Status reports: what is written, and what is refused.
+//! Acceptance and rejection of task status reports.
 
 use prost::Message;
 use swarm_api::time::to_nanos;
@@ -10,7 +10,7 @@ fn task(world: &World, id: &str) -> Task {
     world.store.view().get::<Task>(id).cloned().unwrap()
 }
 
-/// Two tasks, one on each of two nodes.
+/// Creates two nodes with one task each.
 fn two_tasks() -> World {
     let mut world = World::new(&["a", "b"]);
     world.service("web", 2, |_| {});
@@ -31,15 +31,15 @@ async fn states_advance_monotonically_with_leader_timestamps() {
     let timestamp = to_nanos(&running.status.unwrap().timestamp.unwrap());
     assert!((timestamp - 1_002_000_000_000).abs() < 100_000_000, "{timestamp}");
     assert_eq!(running.running_since.as_ref().map(to_nanos), Some(timestamp));
-    assert_eq!(running.start_after, None, "it did not have to wait");
+    assert_eq!(running.start_after, None, "task should have no start delay");
     let version = world.store.view().version();
     term.report(&agent, &[("t0001", TaskState::Starting)]).await.unwrap();
     term.report(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
     term.report(&agent, &[("gone", TaskState::Running)]).await.unwrap();
-    assert_eq!(world.store.view().version(), version, "nothing of that is news");
+    assert_eq!(world.store.view().version(), version, "stale reports should not commit");
     term.report(&agent, &[("t0001", TaskState::Failed)]).await.unwrap();
     term.report(&agent, &[("t0001", TaskState::Rejected)]).await.unwrap();
-    assert_eq!(task(&world, "t0001").state(), TaskState::Failed, "ended is ended");
+    assert_eq!(task(&world, "t0001").state(), TaskState::Failed, "terminal state should be final");
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +52,11 @@ async fn rejects_status_for_foreign_tasks() {
     assert_eq!(rejected.len(), 1);
     assert_eq!(rejected[0].reason, "task t0001 is not assigned to node b");
     assert_eq!(task(&world, "t0001").state(), TaskState::Assigned);
-    assert_eq!(task(&world, "t0002").state(), TaskState::Running, "its own word counts");
+    assert_eq!(
+        task(&world, "t0002").state(),
+        TaskState::Running,
+        "status of the node's own task should be accepted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -134,7 +138,7 @@ async fn splits_large_report_across_commits() {
     let version = world.store.view().version();
     term.report(&agent, &reports).await.unwrap();
     assert_eq!(world.running("web"), 300);
-    assert!(world.store.view().version() > version + 1, "one commit cannot hold it");
+    assert!(world.store.view().version() > version + 1, "report should need multiple commits");
 }
 
 #[tokio::test(start_paused = true)]

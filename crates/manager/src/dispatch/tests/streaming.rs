@@ -1,4 +1,4 @@
-//! The assignments stream: that differences add up to the whole, and reach only those concerned.
+//! The assignments stream: incremental updates must add up to the complete set and reach only affected nodes.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ fn key_of(assignment: &Assignment) -> Key {
     }
 }
 
-/// What an agent does with messages: it keeps a table, and checks that the chain is unbroken.
+/// Agent-side assignment table that verifies the version chain.
 #[derive(Default)]
 struct Table {
     version: u64,
@@ -61,21 +61,23 @@ impl Table {
             let key = key_of(&assignment);
             match action {
                 Action::Update => self.items.insert(key, assignment),
-                Action::Remove => Some(self.items.remove(&key).expect("it was there")),
+                Action::Remove => {
+                    Some(self.items.remove(&key).expect("removed assignment should exist"))
+                }
             };
         }
     }
 
-    /// That of a node which has just asked for everything.
+    /// Builds the table of a node that has just received the complete set.
     fn complete(view: &View, node: &str) -> Table {
         let (mut table, mut peers) = (Table::default(), PeerList::default());
         peers.advance(view);
         table.apply(StreamState::new(0, node).complete(assignments_of(view, node), &mut peers));
-        assert!(!table.peers.contains_key(node), "it is no peer of its own");
+        assert!(!table.peers.contains_key(node), "node should not be its own peer");
         table
     }
 
-    /// Without what agents know themselves, or what only managers look at.
+    /// Strips agent-reported and manager-only fields.
     fn content(items: &BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
         let mut items = items.clone();
         for item in items.values_mut() {
@@ -93,7 +95,7 @@ async fn next(
     stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>,
 ) -> AssignmentsMessage {
     let message = tokio::time::timeout(Duration::from_secs(1), stream.next()).await;
-    message.expect("a message comes").unwrap().unwrap()
+    message.expect("message should arrive").unwrap().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,7 +115,7 @@ async fn sends_complete_set_then_incremental_updates() {
     let change = next(&mut stream).await;
     assert_eq!((change.r#type(), change.applies_to), (Type::Incremental, 1));
     let last = change.changes.last().unwrap().assignment.clone().unwrap();
-    assert!(matches!(key_of(&last), Key::Task(_)), "a task comes after what it needs");
+    assert!(matches!(key_of(&last), Key::Task(_)), "task should follow its dependencies");
     table.apply(change);
     let expected = assignments_of(&world.store.view(), "a");
     assert_eq!(Table::content(&table.items), Table::content(&expected));
@@ -148,7 +150,7 @@ async fn node_receives_no_updates_for_unrelated_networks() {
     next(&mut to_b).await;
     term.report(&a, &[("t0001", TaskState::Running)]).await.unwrap();
     let changes = next(&mut to_a).await.changes;
-    assert_eq!(changes.len(), 1, "its own backend is ready now");
+    assert_eq!(changes.len(), 1, "only the backend readiness should change");
     sleep_secs(0.5).await;
     assert!(to_b.next().now_or_never().is_none());
 }
@@ -179,7 +181,7 @@ async fn slow_agent_converges_with_fewer_messages() {
     assert_eq!(Table::content(&table.items), Table::content(&expected));
 }
 
-/// Feeds all nodes from the commits, as `feed` and `stream` do.
+/// Applies commits to all nodes, like `feed` and `stream`.
 struct Followers {
     events: Subscription,
     common: Common,
@@ -211,7 +213,7 @@ impl Followers {
             let mut scope = affected.scope_for(&view, node);
             let is_notified =
                 affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id == node));
-            assert!(is_notified || scope.is_empty(), "{node} is not told of {scope:?}");
+            assert!(is_notified || scope.is_empty(), "{node} was not notified of {scope:?}");
             let mut desired = assignments_in_scope(&view, endpoints, node, &scope);
             if scope.local && !scope.all && sent.networks_differ(&desired) {
                 scope = Scope::all();
@@ -222,7 +224,7 @@ impl Followers {
             assert_eq!(Table::content(&table.items), Table::content(&all), "{node}");
             assert_eq!(table.peers, Table::complete(&view, node).peers, "{node}");
             let cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
-            assert_eq!(cached, all, "{node}: with endpoints that were put together before");
+            assert_eq!(cached, all, "{node}: cached endpoints should match");
         }
     }
 }

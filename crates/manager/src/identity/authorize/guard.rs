@@ -1,4 +1,4 @@
-//! Authorises each call by its path before the inner service gets it.
+//! Middleware that authorizes each request by path before calling the inner service.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tower::Service;
 
 use super::Authorizer;
 
-/// A service whose calls are authorised.
+/// Service wrapper that authorizes requests.
 #[derive(Clone)]
 pub struct AuthService<S> {
     inner: S,

@@ -34,20 +34,20 @@ const RULES: &[Rule] = &[
     ("Audit", "ReportAuditEvents", Nodes, Protocol),
     ("Usage", "GetUsage", Viewers, ReadOnly),
     ("Logs", "SubscribeLogs", Viewers, ReadOnly),
-    // What a client may do there is for the node to see: the call carries requests to its engine.
+    // The target node authorizes each engine request carried by this call.
     ("EngineProxy", "ConnectEngine", Viewers, Tunnel),
     ("EngineProxy", "FindTaskContainer", Viewers, ReadOnly),
     ("NodeCa", "GetRootCa", Anyone, ReadOnly),
     ("NodeCa", "IssueCertificate", Anyone, Audited),
     ("NodeCa", "RenewCertificate IssueApiCertificate", Nodes, Protocol),
-    // The certificate has expired: the request itself proves who sends it.
+    // The certificate has expired, so the request carries proof of identity instead.
     ("NodeRecovery", "RecoverCertificate", Anyone, Protocol),
     ("Dispatcher", DISPATCHER, Nodes, Protocol),
     ("Attachments", "SyncAttachments", Nodes, Protocol),
     ("ImageAuthorization", "AuthorizeImage", Nodes, Protocol),
     ("LogBroker", "ListenSubscriptions PublishLogs", Nodes, Protocol),
     ("Raft", "Append Vote InstallSnapshot TransferLeader", Peers, Protocol),
-    // The joiner has just been promoted, which this manager may not have heard yet.
+    // The joining node was just promoted, and this manager may not have applied that yet.
     ("RaftMembership", "Join", Peers, Protocol),
     ("RaftMembership", "Leave", Admins, Audited),
     ("ManagerDiscovery", "Announce", Nodes, Protocol),
@@ -55,7 +55,7 @@ const RULES: &[Rule] = &[
     ("NodeEngine", "ConnectEngine", Viewers, Tunnel),
     ("NodeControl", "Info Diagnose", Viewers, ReadOnly),
     ("NodeControl", "ListSnapshots", Admins, ReadOnly),
-    // They decide whose the node is.
+    // These calls determine which cluster controls the node.
     ("NodeControl", "Init Join SetManagers Unlock", Host, Audited),
     ("NodeControl", "Leave", Host, AuditedFirst),
     ("Images", "CheckRegistryAuth ResolveImage GetManifest", Operators, ReadOnly),
@@ -68,7 +68,7 @@ const READ: &str = "\
     GetCluster ListNodes GetNode ListServices GetService ListTasks GetTask ExplainPlacement \
     ListNetworks GetNetwork GetAddressUsage ListSecrets GetSecret ListConfigs GetConfig \
     ListStackQuotas";
-/// What these may change is only known with the objects: see `control::operator`.
+/// RPCs that also require object-level authorization; see `control::operator`.
 const DEPLOY: &str = "\
     CreateService UpdateService RemoveService BatchUpdateServices ConnectTask DisconnectTask \
     CreateNetwork UpdateNetwork RemoveNetwork CreateSecret UpdateSecret \
@@ -79,7 +79,7 @@ const ADMIN: &str = "\
 const DISPATCHER: &str =
     "Session Heartbeat UpdateTaskStatus Assignments NetworksApplied AwaitDrained";
 
-/// Who the call at `path` (`/swarm.v1.SERVICE/METHOD`) is for; `None` if there is no such call.
+/// Returns the role required for `path` (`/swarm.v1.SERVICE/METHOD`), or `None` for an unknown RPC.
 pub fn required_role(path: &str) -> Option<RequiredRole> {
     rule(path).map(|rule| rule.2)
 }

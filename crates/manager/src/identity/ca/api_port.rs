@@ -1,7 +1,7 @@
 //! Server certificates for a node's API, UI and metrics ports.
 //!
-//! Clients trust every name in them. A worker therefore gets only names that the managers have verified: the hostname that it
-//! joined with and the address that it connects from. It never gets a name or address of a manager.
+//! Clients trust every name in these certificates. A worker therefore receives only names that the managers have
+//! verified: its join hostname and its source address. It never receives a manager's name or address.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -13,10 +13,10 @@ use super::member;
 use super::signer::Signer;
 use crate::error::ApiError;
 
-/// A host has fewer names and addresses that clients use.
+/// Maximum number of names and addresses per certificate.
 const MAX_NAMES: usize = 64;
 
-/// Signs a certificate for node `node_id`, whose request came from `remote`. Names that it may not have are left out.
+/// Signs a certificate for node `node_id`, which connects from `remote`. Disallowed names are omitted.
 pub fn issue(
     view: &View,
     node_id: &str,
@@ -40,7 +40,7 @@ fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str)
         return false;
     }
     let is_loopback = name == "localhost" || address.is_some_and(|address| address.is_loopback());
-    // A manager has the root's key, and could sign for any name.
+    // A manager holds the root CA key and could sign any name anyway.
     if node.role() == NodeRole::Manager || is_loopback {
         return true;
     }

@@ -1,12 +1,12 @@
-//! Limits how many wrong join tokens are answered with a reason.
+//! Rate limit for detailed error responses to invalid join tokens.
 
 use std::time::{Duration, SystemTime};
 
-/// Failures that are allowed per window, enough for typing errors.
+/// Failures allowed per window, enough to cover typos.
 const MAX_FAILURES: u32 = 30;
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Failures in the present window.
+/// Failure count for the current window.
 #[derive(Default)]
 pub struct FailureLimit {
     since: Option<SystemTime>,
@@ -14,7 +14,7 @@ pub struct FailureLimit {
 }
 
 impl FailureLimit {
-    /// Counts one more failure; tells whether it is within the limit.
+    /// Records a failure and returns whether it is within the limit.
     pub fn record(&mut self, now: SystemTime) -> bool {
         let in_window = self
             .since

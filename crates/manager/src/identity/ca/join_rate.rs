@@ -1,23 +1,23 @@
-//! Limits how many nodes can join in a short time, so that a stolen join token cannot fill the managers' stores.
+//! Join rate limit, which prevents a stolen join token from filling the managers' stores.
 
 use std::time::{Duration, SystemTime};
 
-/// Nodes that may join at once, as when a script sets up a cluster.
+/// Number of nodes that may join in a burst, for example during scripted setup.
 const BURST: u32 = 200;
-/// Time between two nodes once that number is reached.
+/// Minimum interval between joins once the burst is exhausted.
 const JOIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Most nodes of a cluster, including those that are down. The leader then hears each of them every ten seconds.
+/// Maximum number of nodes, including down nodes. At this size the heartbeat period is ten seconds.
 pub const MAX_NODES: usize = 10_000;
 
-/// Counts the nodes that joined recently.
+/// Rate limiter for node joins.
 #[derive(Default)]
 pub struct JoinRate {
-    /// Time at which all nodes so far would have joined, had they come one by one.
+    /// Time at which all previous joins would have completed at the sustained rate.
     caught_up_at: Option<SystemTime>,
 }
 
 impl JoinRate {
-    /// Counts one more; tells whether it may come now.
+    /// Returns whether a node may join now, and counts it if so.
     pub fn try_acquire(&mut self, now: SystemTime) -> bool {
         let latest = now + JOIN_INTERVAL * BURST;
         // Limits the effect of a clock that was set back.

@@ -1,8 +1,9 @@
-//! Issues a new certificate to a node whose certificate has expired, if it proves its key and is still a member. Only the
-//! newest certificate that the node was seen with is accepted, because backups may contain older keys.
+//! Replaces the expired certificate of a member node that proves possession of its key. Only the latest certificate
+//! recorded for the node is accepted, because backups may contain older keys.
 //!
-//! Every manager answers from its own view: when the certificates of all managers have expired, they cannot elect a leader.
-//! A view that lags may issue a certificate to a node that was just removed; other managers refuse that node all the same.
+//! Every manager serves this from its local view, because managers cannot elect a leader if all of their certificates
+//! have expired. A lagging manager may issue a certificate to a recently removed node; the other managers still reject
+//! that node.
 
 use swarm_api::*;
 use swarm_ca::check_recovery;
@@ -29,7 +30,10 @@ impl NodeCa {
             &cluster.id,
         );
         let claim = claim.map_err(|error| {
-            self.record_failure(now, ApiError::Denied(format!("no new certificate: {error}")))
+            self.record_failure(
+                now,
+                ApiError::Denied(format!("cannot recover certificate: {error}")),
+            )
         })?;
         let node_id = claim.node_id;
         if is_removed(&view, &node_id) {
@@ -39,8 +43,8 @@ impl NodeCa {
             view.get::<Node>(&node_id).and_then(|node| node.description.as_ref()?.tls.as_ref());
         if tls.is_some_and(|tls| claim.not_before < tls.not_before) {
             let message = format!(
-                "no new certificate: node {node_id} has had a newer one than this; if it has lost \
-                 that, join it again"
+                "cannot recover certificate: node {node_id} was issued a newer certificate; if \
+                 it was lost, join the node again"
             );
             return Err(self.record_failure(now, ApiError::Denied(message)));
         }
@@ -50,7 +54,7 @@ impl NodeCa {
     }
 }
 
-/// The recovery service. Calls to it are not passed on to the leader.
+/// Certificate recovery service. Requests are not forwarded to the leader.
 pub struct Recovery(pub std::sync::Arc<NodeCa>);
 
 #[tonic::async_trait]

@@ -1,4 +1,5 @@
-//! Signs certificates. During a root rotation the new root signs, and its cross-signed certificate is added to the chain.
+//! Certificate signing. During a root CA rotation, the new root CA signs and its cross-signed certificate is appended to
+//! the chain.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,16 +10,16 @@ use swarm_ca::Root;
 use super::CERT_EXPIRY;
 use crate::error::ApiError;
 
-/// Signs for the cluster as one view shows it.
+/// Signs certificates with the cluster's current issuing root CA.
 pub struct Signer<'a> {
     cluster: &'a Cluster,
     root: Root,
-    /// The cross-signed certificate of the new root; empty if there is no rotation.
+    /// Cross-signed certificate of the new root CA. Empty if no rotation is in progress.
     cross_signed_pem: &'a str,
 }
 
 impl<'a> Signer<'a> {
-    /// As `cluster` says.
+    /// Creates a signer from the cluster object.
     pub fn new(cluster: &'a Cluster) -> Result<Self, ApiError> {
         let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
         let (certificate, key, cross_signed_pem) = match &root_ca.rotation {
@@ -30,7 +31,7 @@ impl<'a> Signer<'a> {
         Ok(Self { cluster, root, cross_signed_pem })
     }
 
-    /// A certificate for the request's key: the chain in PEM, leaf first.
+    /// Signs a node certificate for the CSR. Returns the PEM chain, leaf first.
     pub fn sign(
         &self,
         csr_der: &[u8],
@@ -44,7 +45,8 @@ impl<'a> Signer<'a> {
         Ok(leaf + self.cross_signed_pem)
     }
 
-    /// A certificate for the port on which a node serves Docker's API: the chain in PEM, which also leads to earlier roots.
+    /// Signs a server certificate for a node's Docker API port. Returns the PEM chain, including cross-signed
+    /// certificates for previous root CAs.
     pub fn sign_for_api(
         &self,
         csr_der: &[u8],
@@ -59,7 +61,7 @@ impl<'a> Signer<'a> {
         Ok(leaf + self.cross_signed_pem + &earlier.map(String::as_str).collect::<String>())
     }
 
-    /// A certificate for a client of Docker's API, PEM.
+    /// Signs a Docker API client certificate and returns it as PEM.
     pub fn sign_for_client(
         &self,
         csr_der: &[u8],
@@ -74,19 +76,19 @@ impl<'a> Signer<'a> {
     }
 }
 
-/// Life of a certificate.
+/// Returns the configured node certificate validity.
 fn cert_validity(cluster: &Cluster) -> Duration {
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
     or_default(expiry, CERT_EXPIRY)
 }
 
-/// The roots that nodes trust, PEM: the present one, and the one that is to come.
+/// Returns the trusted root CAs as PEM: the current one and, during a rotation, the new one.
 pub fn trusted_roots(root_ca: &RootCa) -> String {
     let next = root_ca.rotation.as_ref().map_or("", |r| r.certificate_pem.as_str());
     format!("{}{next}", root_ca.certificate_pem)
 }
 
-/// Digest of the root that certificates are to be from.
+/// Returns the digest of the root CA that issues new certificates.
 pub fn issuing_digest(root_ca: &RootCa) -> String {
     root_ca.rotation.as_ref().map_or(&root_ca.digest, |r| &r.digest).clone()
 }

@@ -141,8 +141,8 @@ async fn old_tokens_use_new_root_during_rotation() {
     assert_eq!(identity.issuer(), new.digest());
     let trusted = identity.tls_info().trust_roots;
     assert_eq!(trusted.len(), 2);
-    assert!(swarm.worker.contains(&trusted[0]), "the first is the one that the token pins");
-    // Who trusts the old root only believes it all the same.
+    assert!(swarm.worker.contains(&trusted[0]), "token should pin the first root CA");
+    // The certificate is also valid for a peer that trusts only the old root CA.
     let old = Root::from_pem_bundle(&identity.root_pem).unwrap().remove(0);
     let narrow = identity.with_roots(old.certificate_pem()).unwrap();
     assert!(identity.validate_renewal(narrow).is_ok());
@@ -155,7 +155,7 @@ async fn recovery_requires_latest_certificate() {
     let root = swarm.store.view().cluster().unwrap().root_ca.clone().unwrap();
     let root = Root::from_pem(&root.certificate_pem, Some(&root.key_pem)).unwrap();
     let hour = Duration::from_secs(3600);
-    // What lies in a backup, and what the node had when it was heard of last.
+    // A certificate from a backup, and the last one that the node reported.
     let [old, new] = [200, 100].map(|days| {
         let then = SystemTime::now() - hour * 24 * days;
         let (key, csr) = new_csr().unwrap();
@@ -179,7 +179,7 @@ async fn recovery_requires_latest_certificate() {
     };
     assert_eq!(recover(&new).unwrap().role(), NodeRole::Worker);
     let error = recover(&old).unwrap_err().to_string();
-    assert!(error.contains("has had a newer one than this"), "{error}");
+    assert!(error.contains("was issued a newer certificate"), "{error}");
 }
 
 #[tokio::test]
@@ -187,13 +187,16 @@ async fn rate_limits_new_nodes() {
     let swarm = swarm().await;
     let existing = csr();
     swarm.join(&existing, &swarm.worker).await.unwrap();
-    // What has come by then is too much for now as well, however long this test takes.
+    // Exhaust the limit at a future time, so that the test does not depend on its own duration.
     let later = SystemTime::now() + Duration::from_secs(3600);
     while swarm.ca.check_join_limits(later).is_ok() {}
     let status = swarm.join(&csr(), &swarm.worker).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::ResourceExhausted);
-    assert!(status.message().contains("too many nodes have joined of late"), "{status}");
-    swarm.join(&existing, &swarm.worker).await.expect("a node that asks again is none more");
+    assert!(status.message().contains("too many nodes have joined recently"), "{status}");
+    swarm
+        .join(&existing, &swarm.worker)
+        .await
+        .expect("retried join should not count against the limit");
 }
 
 #[tokio::test]
@@ -236,7 +239,7 @@ async fn worker_api_certificate_contains_only_verified_names() {
     assert_eq!(certified(&worker, "192.0.2.2").await, "w1 192.0.2.2 localhost");
     describe(&worker, "w1", "swarm.example.com", "192.0.2.9").await;
     assert_eq!(certified(&worker, "192.0.2.2").await, "192.0.2.2 localhost");
-    // It joined under a manager's public name, and shares the manager's NAT address.
+    // The worker joined under a manager's public name and shares the manager's NAT address.
     describe(&worker, "ui.example.com", "ui.example.com", "192.0.2.2").await;
     assert_eq!(certified(&worker, "192.0.2.1").await, "localhost");
     assert_eq!(certified(&manager, "192.0.2.1").await, names.trim_end_matches(" *.x"));

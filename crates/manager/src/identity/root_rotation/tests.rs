@@ -41,12 +41,12 @@ fn second_rotation_supersedes_or_cancels_first() {
     let (old, first, second) = (new_root(), new_root(), new_root());
     let mut cluster = cluster(&old);
     let err = start_rotation(&mut cluster, &old).unwrap_err().to_string();
-    assert!(err.contains("would change nothing"), "{err}");
+    assert!(err.contains("would have no effect"), "{err}");
     start_rotation(&mut cluster, &first).unwrap();
     assert_eq!(target_digest(&cluster), Some(first.digest().as_str()));
     let before = cluster.clone();
     start_rotation(&mut cluster, &first).unwrap();
-    assert_eq!(cluster, before, "the same again changes nothing");
+    assert_eq!(cluster, before, "repeated rotation should be a no-op");
     start_rotation(&mut cluster, &second).unwrap();
     assert_eq!(target_digest(&cluster), Some(second.digest().as_str()));
     assert_eq!(cluster.root_ca.as_ref().unwrap().digest, old.digest());
@@ -72,7 +72,11 @@ async fn rotation_completes_when_all_nodes_use_new_root() {
     let complete = async |nodes: &[Node], cluster: &Cluster| {
         is_complete(&store_with(nodes, cluster).await.view())
     };
-    assert_eq!(complete(std::slice::from_ref(&done), &cluster).await, None, "there is none");
+    assert_eq!(
+        complete(std::slice::from_ref(&done), &cluster).await,
+        None,
+        "no rotation should be in progress"
+    );
     start_rotation(&mut cluster, &new).unwrap();
     assert_eq!(complete(std::slice::from_ref(&done), &cluster).await, Some(true));
     for lagging in [
@@ -95,7 +99,7 @@ async fn reconciler_installs_root_and_tokens_after_last_node() {
     let reconciler = RotationReconciler::new(store.clone(), Clock::system()).run(cancel.clone());
     let handle = tokio::spawn(reconciler);
     let mut commits = store.subscribe();
-    // b is removed: nobody has to be waited for any more.
+    // Removing the only lagging node unblocks the rotation.
     store.transact(0, |tx| tx.remove::<Node>("b")).await.unwrap();
     let root_ca = loop {
         let _ = commits.next().await;

@@ -1,5 +1,5 @@
-//! A body that ends with a leader's term: the client sees a clean "unavailable" and asks again, wherever the leader is
-//! then.
+//! Response body that terminates with the leader's term. The client receives a clean `Unavailable` status and retries
+//! against the new leader.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,15 +12,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// What a caller is told whose request outlived the term.
+/// Returns the status for a request that was interrupted by a leader change.
 pub fn status() -> Status {
-    let message = "the swarm's leader changed while the request was running: try again";
+    let message = "the swarm leader changed while the request was in progress: try again";
     request_id::mark_indeterminate(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
 }
 
-/// `response`, cut short when `term` ends.
+/// Wraps `response` so that its body is terminated when `term` is canceled.
 pub fn bind_to_term(term: CancellationToken, response: Response<Body>) -> Response<Body> {
-    // A refusal or an empty answer has nothing to cut short.
+    // Error and empty responses have no body to terminate.
     if http_body::Body::is_end_stream(response.body()) {
         return response;
     }
@@ -46,7 +46,7 @@ impl http_body::Body for TermBody {
         if self.done {
             return Poll::Ready(None);
         }
-        // What is there is delivered first: an answer that was made counts.
+        // Deliver available frames first, so that a completed response is not discarded.
         if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) {
             return Poll::Ready(frame);
         }
@@ -64,7 +64,7 @@ impl http_body::Body for TermBody {
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
-        // Never exact: it may be cut short.
+        // The size is unknown because the body may be truncated.
         http_body::SizeHint::default()
     }
 }
@@ -86,7 +86,10 @@ mod tests {
         let frame = body.frame().await.unwrap().unwrap();
         let status = Status::from_header_map(frame.trailers_ref().unwrap()).unwrap();
         assert_eq!(status.code(), tonic::Code::Unavailable);
-        assert!(request_id::is_indeterminate(&status), "whoever asked for a change asks again");
+        assert!(
+            request_id::is_indeterminate(&status),
+            "status should let the client retry a mutation"
+        );
         assert!(body.frame().await.is_none());
     }
 

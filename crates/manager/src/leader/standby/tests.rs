@@ -24,7 +24,7 @@ fn node(id: &str, role: NodeRole, spare: bool) -> Node {
     }
 }
 
-/// Managers m1 (which leads), m2, m3, …; those of `silent` do not answer.
+/// Returns members `m1` (the leader), `m2`, and so on. Members listed in `down` are unreachable.
 fn members(count: usize, down: &[&str]) -> Vec<MemberState> {
     let state = |n: usize| {
         let node_id = format!("m{n}");
@@ -38,7 +38,7 @@ fn members(count: usize, down: &[&str]) -> Vec<MemberState> {
     (1..=count).map(state).collect()
 }
 
-/// A cluster that wants so many managers, with these nodes.
+/// Returns a store with `nodes` and a target manager count of `target`.
 async fn store(target: u64, nodes: &[Node]) -> Store {
     let store = Store::standalone();
     let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
@@ -57,7 +57,7 @@ fn with_three_managers(workers: &[Node]) -> Vec<Node> {
     managers.into_iter().chain(workers.iter().cloned()).collect()
 }
 
-/// What is done after `members` have been as they are for `time`.
+/// Returns the role change after `members` have been unchanged for `elapsed` nanoseconds.
 fn change_after(view: &View, members: &[MemberState], elapsed: i64) -> Option<RoleChange> {
     let mut outages = Outages::default();
     outages.record(members, 7);
@@ -94,7 +94,7 @@ async fn demotes_unreachable_manager_once_spare_is_reachable() {
 #[tokio::test]
 async fn waits_for_quorum_spare_and_pending_changes() {
     let one_down = members(3, &["m3"]);
-    // Set aside, but down, drained, or already asked for.
+    // Spares that are down, drained or already being promoted are not eligible.
     let mut down = node("w1", NodeRole::Worker, true);
     down.status.as_mut().unwrap().set_state(NodeState::NodeDown);
     let mut drained = node("w2", NodeRole::Worker, true);
@@ -109,7 +109,8 @@ async fn waits_for_quorum_spare_and_pending_changes() {
     // Promoted, but not a voter yet.
     let view = store(3, &with_three_managers(&[node("m4", NodeRole::Manager, true)])).await.view();
     assert_eq!(change_after(&view, &one_down, THRESHOLD), None);
-    // Two of four are silent: without one of them two of three would have to answer, and do; without quorum nothing helps.
+    // With two of four managers down, demoting one leaves a quorum of two out of three. With three down, no demotion
+    // restores quorum.
     let mut nodes = with_three_managers(&[]);
     nodes.push(node("m4", NodeRole::Manager, false));
     let view = store(2, &nodes).await.view();
@@ -144,7 +145,7 @@ async fn sets_desired_role_and_honors_configured_threshold() {
     let desired_role =
         |id: &str| store.view().get::<Node>(id).unwrap().spec.as_ref().unwrap().desired_role();
     assert_eq!(desired_role("w1"), NodeRole::Manager);
-    // By a clock of its own: 60 s are long here.
+    // Use a fake clock to cross the 60 s threshold.
     let time = Arc::new(AtomicI64::new(0));
     let one_down = members(3, &["m3"]);
     let mut outages = Outages::default();

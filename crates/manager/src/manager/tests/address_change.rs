@@ -1,17 +1,21 @@
-//! Managers whose addresses change, and one whose log is gone.
+//! Tests for manager address changes and Raft log loss.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
-/// Waits until every host knows every other where it is now.
+/// Waits until every host's Raft membership contains the current address of every host.
 async fn wait_for_addresses(hosts: &[&Host]) {
     let expected: BTreeSet<String> = hosts.iter().map(|h| h.addr.to_string()).collect();
     for host in hosts {
         retry(async || {
             let group = host.manager.0.replica.group().borrow().clone();
             let actual: BTreeSet<String> = group.into_iter().map(|m| m.addr).collect();
-            if actual == expected { Ok(()) } else { Err(format!("{actual:?}, want {expected:?}")) }
+            if actual == expected {
+                Ok(())
+            } else {
+                Err(format!("got {actual:?}, expected {expected:?}"))
+            }
         })
         .await;
     }
@@ -34,7 +38,7 @@ async fn follower_address_change_reaches_all_managers() {
     third.manager.ready(TIMEOUT).await.unwrap();
     wait_for_addresses(&[&first, &second, &third]).await;
     retry(|| third.add_secret("after")).await;
-    // Agents are told, too.
+    // The address that agents receive is updated too.
     let store_updated = async || {
         let view = first.manager.store().view();
         let status = view.get::<Node>(&third.node_id()).and_then(|n| n.manager_status.clone());
@@ -74,7 +78,7 @@ async fn set_managers_recovers_after_all_addresses_change() {
     let [first, second, third] = &hosts;
     retry(async || {
         let message = first.manager.not_ready_reason();
-        let has_hint = message.contains("finds no other one")
+        let has_hint = message.contains("cannot reach any other manager")
             && message.contains("swarmctl cluster set-managers");
         if has_hint { Ok(()) } else { Err(message) }
     })
@@ -85,8 +89,8 @@ async fn set_managers_recovers_after_all_addresses_change() {
     })
     .await;
 
-    // The second is named to the first, and the first, which then leads or follows, to the third.
-    // What it knows of the others besides may be where they were.
+    // Point the first manager at the second, then the third at the first, which is by then a leader or follower. Their
+    // remaining peer addresses may be stale.
     let results = first.manager.set_managers(&[second.addr.to_string()]).await;
     assert!(results.iter().any(AnnounceResult::is_manager));
     let results = third.manager.set_managers(&[first.addr.to_string()]).await;
@@ -121,7 +125,7 @@ async fn manager_without_log_rejoins_with_new_raft_id() {
     assert!(ids.len() == 3 && ids.contains(&new_id) && !ids.contains(&old_id), "{ids:?}");
     retry(async || {
         let view = third.manager.store().view();
-        view.by_name::<Secret>("before").map(|_| ()).ok_or("its store is empty")
+        view.by_name::<Secret>("before").map(|_| ()).ok_or("store is empty")
     })
     .await;
     for host in [&first, &second, &third] {
@@ -150,7 +154,7 @@ async fn corrupted_store_is_replaced_only_if_peers_exist() {
         third.manager.ready(TIMEOUT).await.unwrap();
         retry(async || {
             let view = third.manager.store().view();
-            view.by_name::<Secret>("before").map(|_| ()).ok_or("its store is empty")
+            view.by_name::<Secret>("before").map(|_| ()).ok_or("store is empty")
         })
         .await;
     }
@@ -176,8 +180,8 @@ async fn only_members_can_announce_manager_address() {
     for caller in [Caller::Anonymous, Caller::Local, worker] {
         assert!(host.manager.handle_announcement(&caller, "evil:1").is_err(), "{caller:?}");
     }
-    // One that is no member may speak and is not heard.
-    host.manager.handle_announcement(&manager("nobody", NodeRole::Manager), "evil:1").unwrap();
+    // An announcement from a non-member succeeds but is ignored.
+    host.manager.handle_announcement(&manager("non-member", NodeRole::Manager), "evil:1").unwrap();
     let addresses = host.manager.0.announcer.book.addresses();
     assert!(addresses.iter().all(|(_, addr)| addr != "evil:1"), "{addresses:?}");
     host.stop().await;

@@ -1,4 +1,4 @@
-//! Every call of every service against every kind of caller, through the services as they are mounted.
+//! Authorization matrix: every RPC against every kind of caller, through the production routes.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -11,13 +11,13 @@ use tower::ServiceExt;
 use super::*;
 use crate::identity::authorize::{RequiredRole, required_role};
 
-/// Services that a manager does not have: the node's own, and what nodes ask of one another.
+/// Services that are served by the node instead of the manager.
 const NODE_SERVICES: [&str; 6] =
     ["NodeControl", "Images", "Volumes", "Peer", "ManagerDiscovery", "NodeEngine"];
-/// A stream that has sent nothing by then was let in.
+/// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What each kind of caller may call.
+/// Returns each kind of caller with the roles it satisfies.
 fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole])> {
     use RequiredRole::{Admins, Anyone, Nodes, Operators, Peers, Viewers};
     let node = |id: &str, role, cluster: &str| Caller::Node {
@@ -46,14 +46,14 @@ fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole]
         ("removed worker", node("removed", worker, cluster), &[Anyone]),
         ("removed manager", node("removed", manager, cluster), &[Anyone]),
         ("unknown worker", node("unknown", worker, cluster), &[Anyone]),
-        // A replica that lags must let its leader bring it up to date.
+        // A lagging replica must accept entries from a leader that is not in its store yet.
         ("unknown manager", node("unknown", manager, cluster), &[Anyone, Peers]),
         ("foreign worker", node("w", worker, "c9"), &[Anyone]),
         ("foreign manager", node(id, manager, "c9"), &[Anyone]),
     ]
 }
 
-/// A worker, a former manager, one who was removed, and a client of each role.
+/// Adds a worker, a demoted manager, a removed node and a client for each role.
 async fn add_callers(store: &Store) {
     let result = store.transact(0, |tx| {
         tx.create(Node { id: "w".into(), ..Node::default() })?;
@@ -73,7 +73,7 @@ async fn add_callers(store: &Store) {
     result.await.map_err(|e: StoreError| e).unwrap();
 }
 
-/// One empty message to `path`; what comes back, or `None` for a stream that stays open.
+/// Sends an empty message to `path`. Returns the status, or `None` if the stream remains open.
 async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
     let mut request = http::Request::post(format!("http://manager{path}"))
         .header("content-type", "application/grpc")
@@ -98,10 +98,10 @@ async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
     }
 }
 
-/// Why a caller was not let in; `None` if it was, whatever came of its call.
+/// Returns the authorization error, or `None` if the caller was authorized, regardless of the RPC's result.
 fn denial(path: &str, status: Option<Status>) -> Option<String> {
     let status = status?;
-    // These look at more than the caller.
+    // These handlers perform additional permission checks.
     let calls = ["/IssueCertificate", "/RecoverCertificate"];
     let denied_by_handler = calls.iter().any(|call| path.ends_with(call))
         || status.message().ends_with("is not a manager of this swarm: promote it first");
@@ -122,7 +122,7 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
     let mut failures = Vec::new();
     for rpc in &calls {
         let Some(rule) = required_role(&rpc.path) else {
-            failures.push(format!("{} has no rule", rpc.path));
+            failures.push(format!("{} has no authorization rule", rpc.path));
             continue;
         };
         for (kind, caller, allowed) in &callers {
@@ -136,7 +136,8 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
             }
             let denied = denial(&rpc.path, status);
             if denied.is_none() != allowed.contains(&rule) {
-                failures.push(format!("{} for {rule:?}, by {kind}: {denied:?}", rpc.path));
+                failures
+                    .push(format!("{} requires {rule:?}, called by {kind}: {denied:?}", rpc.path));
             }
         }
     }

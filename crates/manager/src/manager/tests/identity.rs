@@ -1,4 +1,4 @@
-//! Who is believed over real connections: forged names, removed nodes, replaced roots.
+//! Authentication tests over real connections: forged callers, removed nodes and root CA rotation.
 
 use swarm_api::dispatcher_client::DispatcherClient;
 use swarm_api::log_broker_client::LogBrokerClient;
@@ -7,7 +7,7 @@ use tonic::metadata::MetadataValue;
 
 use super::*;
 
-/// A worker that joined by token.
+/// Joins a worker with the join token and returns its credentials.
 async fn worker(remote: &Host) -> Credentials {
     let get_cluster = async || remote.control().get_cluster(GetClusterRequest {}).await;
     let cluster = retry(get_cluster).await.into_inner().cluster.unwrap();
@@ -36,7 +36,7 @@ async fn caller_header_is_accepted_only_from_managers() {
     let identity = first.credentials.identity();
     let forged =
         ["local".to_owned(), format!("manager/{}/{}", identity.node_id, identity.cluster_id)];
-    // At the leader and at a follower.
+    // Test both the leader and a follower.
     for host in [&first, &second] {
         for name in &forged {
             let mut request = tonic::Request::new(ListNodesRequest::default());
@@ -44,13 +44,13 @@ async fn caller_header_is_accepted_only_from_managers() {
             let mut control = ControlClient::new(channel(&worker, host));
             let status = control.list_nodes(request).await.unwrap_err();
             assert_eq!(status.code(), Code::PermissionDenied, "{status}");
-            assert_eq!(status.message(), "only a manager may pass on a request");
+            assert_eq!(status.message(), "only managers can forward requests");
         }
         let mut control = ControlClient::new(channel(&worker, host));
         let status = control.list_nodes(ListNodesRequest::default()).await.unwrap_err();
         assert!(status.message().contains("is a worker"), "{status}");
     }
-    // Raft is not passed on, and the header changes nothing there.
+    // Raft RPCs are never forwarded, so the header has no effect.
     let mut request = tonic::Request::new(RaftEnvelope::default());
     request.metadata_mut().insert("swarm-caller", MetadataValue::try_from(&forged[1]).unwrap());
     let mut raft = swarm_api::raft_client::RaftClient::new(channel(&worker, &first));
@@ -79,11 +79,12 @@ async fn removing_node_closes_its_streams_on_all_managers() {
     let request = RemoveNodeRequest { node: node.clone(), force: true };
     first.control().remove_node(request).await.unwrap();
     for stream in &mut streams {
-        let result = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("it ends");
+        let result =
+            tokio::time::timeout(TIMEOUT, stream.message()).await.expect("stream should close");
         assert!(!matches!(result, Ok(Some(_))), "{result:?}");
     }
     let drain = async { while let Ok(Some(_)) = session.message().await {} };
-    tokio::time::timeout(TIMEOUT, drain).await.expect("the session ends");
+    tokio::time::timeout(TIMEOUT, drain).await.expect("session should close");
     for host in [&first, &second] {
         let session = async || {
             let mut client = DispatcherClient::new(channel(&worker, host));
@@ -108,7 +109,7 @@ async fn rotation_accepts_both_roots_and_redacts_new_key() {
     let rotation = root_ca.rotation.unwrap();
     assert!(root_ca.key_pem.is_empty() && rotation.key_pem.is_empty());
     assert_ne!(rotation.digest, root_ca.digest);
-    // By the old token; certified by the new root; the manager has an old certificate.
+    // This worker joins with the old token and is certified by the new root CA, while the manager still has an old certificate.
     let after = worker(&first).await;
     assert_eq!(after.identity().issuer(), rotation.digest);
     for credentials in [&before, &after] {

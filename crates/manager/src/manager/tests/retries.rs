@@ -1,4 +1,4 @@
-//! Requests that are sent again, to whatever manager there is, while leaders go; and reads that see every write.
+//! Tests for idempotent retries across leader changes and for read-after-write consistency.
 
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -83,7 +83,7 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
         let secrets = retry(async || read().await).await.into_inner().secrets;
         assert_eq!(secrets.len(), n);
     }
-    // The leader signs its answers.
+    // Only responses from the leader carry the store version.
     let has_version = |metadata: &MetadataMap| metadata.contains_key(replica_read::VERSION);
     let served_locally = async || match read().await {
         Ok(response) if !has_version(response.metadata()) => Ok(()),

@@ -1,4 +1,4 @@
-//! Lets replicas in and out, on the leader.
+//! Handles Raft join and leave requests on the leader.
 
 use swarm_api::*;
 use swarm_raft_store::{Member, Store};
@@ -11,7 +11,7 @@ use crate::identity::authorize::calling_node;
 use crate::raft::managers::Managers;
 use crate::raft::quorum::check_removal;
 
-/// The membership service.
+/// The `RaftMembership` gRPC service.
 pub struct MembershipService {
     store: Store,
     managers: Managers,
@@ -19,7 +19,7 @@ pub struct MembershipService {
 }
 
 impl MembershipService {
-    /// Changes the membership of `managers`.
+    /// Creates a service that manages the membership of `managers`.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self { store, managers, clock }
     }
@@ -40,13 +40,11 @@ impl MembershipService {
             )));
         }
         if request.raft_id == 0 || request.addr.is_empty() {
-            return Err(ApiError::Invalid(
-                "a joining manager needs a raft id and an address".into(),
-            ));
+            return Err(ApiError::Invalid("join request requires a Raft ID and an address".into()));
         }
         let member =
             Member { raft_id: request.raft_id, node_id: node_id.into(), addr: request.addr };
-        // A replica that lost its log comes back under a new raft id: its old self goes first.
+        // If the replica lost its log and has a new Raft ID, this removes its old member first.
         self.managers.add(member.clone()).await?;
         record_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
         let members = self.managers.members().into_iter().map(|m| RaftMember {
@@ -61,19 +59,19 @@ impl MembershipService {
         self.managers.read_barrier().await?;
         let members = self.managers.members();
         check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
-        // First the wish: a replica that finds itself taken out asks to be let in, and is not if its node is to be a worker.
+        // Set the desired role first. A removed replica tries to rejoin, which is rejected only if its desired role is worker.
         self.mark_demoted(node_id, |_| {}).await?;
         if members.iter().any(|m| m.is_leader && m.member.node_id == node_id) {
             self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable(
-                "the leading manager has handed over leadership: ask again".into(),
+                "the leader transferred leadership: try again".into(),
             ));
         }
         self.managers.remove(node_id).await?;
         self.mark_demoted(node_id, |node| apply_role(node, NodeRole::Worker)).await
     }
 
-    /// Makes the node one that is to be a worker, and more of it.
+    /// Applies `edit` to the node and sets its desired role to worker.
     async fn mark_demoted(&self, node_id: &str, edit: impl Fn(&mut Node)) -> Result<(), ApiError> {
         self.store
             .transact(self.clock.now_nanos(), |tx| {

@@ -38,7 +38,7 @@ async fn roles_converge_to_desired_roles() {
 async fn skips_address_of_concurrently_demoted_node() {
     let store = Store::standalone();
     let nodes = [
-        node("stays", NodeRole::Manager, NodeRole::Manager),
+        node("manager", NodeRole::Manager, NodeRole::Manager),
         node("demoted", NodeRole::Worker, NodeRole::Worker),
     ];
     let result = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
@@ -46,7 +46,7 @@ async fn skips_address_of_concurrently_demoted_node() {
     let member = |node: Node| Member { raft_id: 1, node_id: node.id, addr: "a:1".into() };
     record_addresses(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
     let has_status = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
-    assert_eq!(["stays", "demoted"].map(has_status), [true, false]);
+    assert_eq!(["manager", "demoted"].map(has_status), [true, false]);
 }
 
 #[test]

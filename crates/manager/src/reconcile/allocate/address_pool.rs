@@ -1,4 +1,4 @@
-//! The pools that subnets of networks are cut from, and the addresses of hosts that must not be in them.
+//! Address pools for subnet allocation, and the host addresses that subnets must exclude.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -7,16 +7,16 @@ use swarm_api::defaults;
 
 use crate::reconcile::pass::Pass;
 
-/// Prefix length of the subnets if the cluster names none, as in Docker: 254 addresses each.
+/// Default prefix length of allocated subnets (254 addresses each). Matches Docker.
 const DEFAULT_PREFIX_LEN: u8 = 24;
 
-/// The cluster's pools, as it names them or by default.
+/// Returns the address pools configured for the cluster.
 pub(crate) fn configured_pools(pass: &Pass<'_>) -> Vec<IpNet> {
     let configured = pass.view.cluster().map_or(&[][..], |c| &c.default_addr_pool);
     configured.iter().filter_map(|pool| pool.parse().ok()).collect()
 }
 
-/// The IPv4 pools, and the prefix length of the subnets cut from them.
+/// Returns the IPv4 pools and the prefix length of their subnets.
 pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
     let configured = configured_pools(pass).into_iter();
     let mut pools: Vec<Ipv4Net> = configured
@@ -36,7 +36,7 @@ pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
     (pools, prefix_len)
 }
 
-/// The nodes' own addresses.
+/// Returns the IPv4 addresses of all nodes.
 pub(crate) fn host_addresses(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> {
     let hosts = pass.all_nodes().flat_map(|n| {
         let status = n.status.as_ref().map(|s| s.addr.as_str());
@@ -46,7 +46,7 @@ pub(crate) fn host_addresses(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> 
     hosts.flatten().filter_map(parse_ipv4)
 }
 
-/// An address with or without a port.
+/// Parses an IPv4 address with an optional port.
 fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
     let bare = text.parse::<IpAddr>().ok();
     match bare.or_else(|| text.parse::<SocketAddr>().ok().map(|a| a.ip()))? {

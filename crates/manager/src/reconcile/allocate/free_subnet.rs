@@ -1,5 +1,5 @@
-//! What of the pools is free: subnets in which no network has or asks for an address, and to which no node's host has a way of
-//! its own. Containers of a network could not reach what is there.
+//! Search for free subnets. A subnet is free if it overlaps no allocated or requested subnet and no host route on any
+//! node. Containers could not reach destinations shadowed by their own subnet.
 
 use std::net::Ipv4Addr;
 
@@ -10,14 +10,14 @@ use swarm_api::{Network, Node};
 use super::address_pool::host_addresses;
 use crate::reconcile::pass::Pass;
 
-/// Routes that a warning names.
+/// Maximum number of routes listed in a warning.
 const MAX_LISTED_ROUTES: usize = 3;
 
 /// Address ranges that no new subnet may overlap.
 pub(crate) struct UsedRanges {
     subnets: Vec<Ipv4Net>,
-    /// Routes to all private addresses of a kind, as to a VPN. If they took what they lead to, there would be no network at all.
-    /// So they take nothing, and subnets come from the upper end of the pool, where few hosts are.
+    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets, so they
+    /// only cause allocation to start from the top of the pool, which is rarely used.
     catch_alls: Vec<Ipv4Net>,
 }
 
@@ -28,12 +28,12 @@ impl UsedRanges {
         Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_alls }
     }
 
-    /// As if all ways of hosts led to all of the pools, as a VPN's may in a few pieces.
+    /// Treats host routes as catch-all routes, because a VPN may cover the pools with a few smaller routes.
     pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
         Self { subnets: claimed_ranges(pass).collect(), catch_alls: pools.to_vec() }
     }
 
-    /// The pool's first free subnet of this length, or its last one.
+    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a catch-all route covers the pool.
     pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
         let prefix_len = prefix_len.max(pool.prefix_len());
         let (runs, count) =
@@ -47,7 +47,7 @@ impl UsedRanges {
         Ipv4Net::new(Ipv4Addr::from_bits(u32::try_from(address).ok()?), prefix_len).ok()
     }
 
-    /// How many of the pool's subnets of this length are free.
+    /// Returns the number of free subnets with the given prefix length.
     pub fn count_free(&self, pool: Ipv4Net, prefix_len: u8) -> u64 {
         let runs = used_runs(pool, prefix_len, &self.subnets);
         subnet_count(pool, prefix_len)
@@ -55,25 +55,25 @@ impl UsedRanges {
     }
 }
 
-/// What networks have and ask for, and the nodes' own addresses.
+/// Returns the allocated and requested subnets of all networks, and the node addresses.
 fn claimed_ranges(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Net> {
-    // What is asked for belongs to its network before it is allocated.
+    // A requested subnet is reserved even before it is allocated.
     let networks = pass.networks_with_removed().flat_map(Network::claimed_subnets);
     networks.chain(host_addresses(pass).map(Ipv4Net::from))
 }
 
-/// How many subnets of a length a pool has.
+/// Returns the number of subnets with the given prefix length in `pool`.
 pub(crate) fn subnet_count(pool: Ipv4Net, prefix_len: u8) -> u64 {
     1 << (prefix_len - pool.prefix_len())
 }
 
-/// What the node's host reaches by routes and addresses of its own.
+/// Returns the host routes and local subnets reported by the node.
 pub(crate) fn host_routes(node: &Node) -> impl Iterator<Item = Ipv4Net> {
     let routes = node.description.iter().flat_map(|description| &description.host_routes);
     routes.filter_map(|text| text.parse().ok())
 }
 
-/// Which hosts have ways of their own into the pools: `10.9.0.0/17 by node w1`.
+/// Lists the host routes that overlap the pools, such as `10.9.0.0/17 by node w1`.
 pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> String {
     let is_conflict = |route: &Ipv4Net| {
         let overlaps = |pool: &Ipv4Net| pool.contains(route) || route.contains(pool);
@@ -91,7 +91,7 @@ pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) ->
     }
 }
 
-/// Of the pool's subnets of this length, numbered from 0, those that are touched: first and last of each run, in order.
+/// Returns the used subnets of `pool` as sorted, merged, inclusive ranges of zero-based indexes.
 fn used_runs(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)> {
     let index = |address: Ipv4Addr| {
         u64::from(address.to_bits() - pool.network().to_bits()) >> (32 - prefix_len)
@@ -116,7 +116,7 @@ fn used_runs(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)>
 }
 
 fn lowest(runs: &[(u64, u64)], count: u64) -> Option<u64> {
-    // Runs never touch each other.
+    // Runs are never adjacent.
     let next = runs.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
     (next < count).then_some(next)
 }
@@ -155,7 +155,7 @@ mod tests {
         let few = used(&all, &[]);
         assert_eq!(first(&few, 24), Some(net("10.0.2.0/24")));
         assert_eq!(first(&few, 23), Some(net("10.0.4.0/23")));
-        assert_eq!(first(&few, 4), None, "no more than the pool");
+        assert_eq!(first(&few, 4), None, "subnet cannot be larger than the pool");
         let vpn = used(&all, &["10.0.0.0/8"]);
         assert_eq!(first(&vpn, 24), Some(net("10.255.254.0/24")));
         assert_eq!(first(&used(&["10.0.0.0/9", "10.128.0.0/9"], &[]), 24), None);

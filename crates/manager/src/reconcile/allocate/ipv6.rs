@@ -1,4 +1,4 @@
-//! IPv6 subnets: a /64 of the cluster's own for each network that asks for IPv6 and names none.
+//! IPv6 subnet allocation. Each IPv6-enabled network without an explicit subnet gets a /64 from the cluster's pool.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -9,10 +9,10 @@ use swarm_api::{Network, id};
 use super::address_pool::configured_pools;
 use crate::reconcile::pass::Pass;
 
-/// Prefix length of the subnets that are cut from pools.
+/// Prefix length of allocated subnets.
 pub(crate) const PREFIX_LEN: u8 = 64;
 
-/// The network's subnet and gateway: as asked for, else a free one of the pool and its first address.
+/// Returns the requested subnet and gateway, defaulting to a free subnet from the pool and its first address.
 pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6Net, Ipv6Addr)> {
     let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
     let requested = ipam.iter().find_map(|c| Some((c, c.subnet.parse::<Ipv6Net>().ok()?)));
@@ -22,7 +22,7 @@ pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6N
     Some((subnet, gateway.unwrap_or(first)))
 }
 
-/// The pool that the cluster names, else one of unique local addresses (RFC 4193) that its random id leads to.
+/// Returns the configured IPv6 pool, or a unique local prefix (RFC 4193) derived from the random cluster ID.
 pub(crate) fn pool(pass: &Pass<'_>) -> Ipv6Net {
     let configured = configured_pools(pass).into_iter().find_map(|pool| match pool {
         IpNet::V6(pool) => Some(pool),
@@ -36,19 +36,19 @@ fn ula_pool(cluster_id: &str) -> Ipv6Net {
     Ipv6Net::new_assert(Ipv6Addr::from_bits(0xfd << 120 | global << 80), 48)
 }
 
-/// Where the network's own random id leads to, and from there the next that no network has.
+/// Returns the first free subnet, probing linearly from a hash of the network ID.
 fn find_free(pass: &Pass<'_>, network_id: &str) -> Option<Ipv6Net> {
     let pool = pool(pass);
     let used: BTreeSet<Ipv6Net> = pass.all_networks().filter_map(claimed_subnet).collect();
     let count = subnet_count(pool);
     let start = hash(network_id) % count;
-    // One more than there are networks is enough.
+    // One attempt more than the number of networks is sufficient.
     let attempts = count.min(used.len() as u64 + 1);
     let candidates = (0..attempts).map(|n| nth(pool, (start + n) % count));
     candidates.into_iter().find(|net| !used.iter().any(|t| t.contains(net) || net.contains(t)))
 }
 
-/// How many subnets a pool has.
+/// Returns the number of subnets in `pool`.
 pub(crate) fn subnet_count(pool: Ipv6Net) -> u64 {
     1_u64 << PREFIX_LEN.saturating_sub(pool.prefix_len()).min(63)
 }
@@ -58,13 +58,13 @@ fn nth(pool: Ipv6Net, n: u64) -> Ipv6Net {
     Ipv6Net::new_assert(Ipv6Addr::from_bits(address), PREFIX_LEN)
 }
 
-/// The IPv6 subnet that the network has or asks for.
+/// Returns the network's allocated or requested IPv6 subnet.
 pub(crate) fn claimed_subnet(network: &Network) -> Option<Ipv6Net> {
     let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
     network.ipv6_subnet().or_else(|| ipam.iter().find_map(|c| c.subnet.parse().ok()))
 }
 
-/// The low bits of the hash are the better ones: they are mixed into the high ones.
+/// Hashes `text`, mixing the better-distributed low bits into the high bits.
 fn hash(text: &str) -> u64 {
     let hash = id::stable_hash(text);
     hash ^ hash << 32

@@ -1,4 +1,4 @@
-//! What networks get: VXLAN ids, subnets and gateways. Removed networks go once nobody has an address in them.
+//! Allocation of VXLAN IDs, subnets and gateways. Removed networks are deleted once their last address is released.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -11,13 +11,13 @@ use super::pool::Pools;
 use super::subnet::{free_subnet, host_routes_reported};
 use crate::reconcile::pass::Pass;
 
-/// First VXLAN id handed out; the small ones are left to those who number their own.
+/// Lowest allocated VXLAN ID. Lower IDs are left for manual configuration.
 const FIRST_VNI: u32 = 4096;
-/// Last one that fits in 24 bits.
+/// Highest 24-bit VXLAN ID.
 const LAST_VNI: u32 = (1 << 24) - 1;
 
-/// Gives every network what it lacks of a VXLAN id, subnets and a gateway; the ingress network is served first.
-/// One whose subnets were grown gets the new ones; its gateway stays.
+/// Allocates missing VXLAN IDs, subnets and gateways, starting with the ingress network. Subnets added to a spec are
+/// applied without changing the gateway.
 pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     let mut pending: Vec<Network> =
         pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
@@ -38,7 +38,7 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     }
 }
 
-/// Lets go of removed networks that nobody has an address in any more.
+/// Deletes removed networks that no longer have any allocated addresses.
 pub(crate) fn release_networks(pass: &mut Pass<'_>) {
     let view = pass.view;
     let mut removed = view.pending_delete::<Network>().peekable();
@@ -82,12 +82,12 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
     }
 }
 
-/// Where the network's own random id leads to, and from there the next that is free: so the VXLAN id of a network that
-/// was removed is not taken up at once, while nodes may still tear that network down.
+/// Returns the first free VXLAN ID, probing linearly from a hash of the network ID. This avoids immediately reusing the
+/// ID of a removed network that nodes may still be tearing down.
 fn free_vni(pass: &Pass<'_>, network_id: &str) -> Option<u32> {
     let used: BTreeSet<u32> = pass.networks_with_removed().map(|n| n.vni).collect();
     let count = u64::from(LAST_VNI - FIRST_VNI + 1);
-    // The remainder is below the count, which fits in 24 bits.
+    // The remainder is less than `count`, which fits in 24 bits.
     let start = FIRST_VNI + (id::stable_hash(network_id) % count) as u32;
     (start..=LAST_VNI).chain(FIRST_VNI..start).find(|vni| !used.contains(vni))
 }

@@ -1,4 +1,4 @@
-//! What a node gets: an address of its own in every network where it has tasks or guests, and in the ingress network.
+//! Node attachments. A node has an address in the ingress network and in every network used by its tasks or attached containers.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use super::pool::Pools;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::ingress;
 
-/// Gives the node the addresses that it needs and takes back those that it does not. What cannot be had is tried again
-/// with the next pass that looks at the node; tasks that depend on it have said so themselves.
+/// Allocates the node's missing attachments and releases unused ones. Failures are retried by the next pass over the
+/// node; dependent tasks report their own errors.
 pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_id: &str) {
     let Some(node) = pass.node(node_id) else { return };
     let mut needed: BTreeSet<String> = pass
@@ -21,7 +21,7 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
             pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
         })
         .collect();
-    // The first node of a cluster is there before the network has its subnet.
+    // The first node is created before the ingress network has a subnet.
     needed.extend(ingress(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
     let attached: BTreeSet<String> =
         node.attachments.iter().map(|a| a.network_id.clone()).collect();
@@ -34,24 +34,19 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<Pools>, node_i
     for network_id in needed.difference(&attached) {
         let pools = pools.get_or_insert_with(|| Pools::new(pass));
         if let Err(reason) = add_node_attachment(pass, pools, node_id, network_id) {
-            tracing::warn!(
-                node_id,
-                network_id,
-                reason,
-                "could not give the node an address in the network"
-            );
+            tracing::warn!(node_id, network_id, reason, "failed to allocate node address");
         }
     }
 }
 
-/// Whether the task's node is not in all of the task's networks.
+/// Returns whether the task's node is missing an attachment to one of the task's networks.
 pub(crate) fn needs_node_attachment(pass: &Pass<'_>, task: &Task) -> bool {
     let Some(node) = pass.node(&task.node_id) else { return false };
     let is_attached = |id: &String| node.attachments.iter().any(|a| a.network_id == *id);
     !task.is_terminal() && task.networks.iter().any(|a| !is_attached(&a.network_id))
 }
 
-/// The node's address in a network.
+/// Returns the node's address in a network.
 pub(crate) fn node_address<'d>(
     pass: &'d Pass<'_>,
     node_id: &str,
@@ -61,7 +56,7 @@ pub(crate) fn node_address<'d>(
     attachments.iter().find(|a| a.network_id == network_id).map(|a| a.address.as_str())
 }
 
-/// Takes the node into a network, with a new address where nodes need one; if there is none, why.
+/// Attaches the node to a network and allocates an address if the driver requires one.
 pub(crate) fn add_node_attachment(
     pass: &mut Pass<'_>,
     pools: &mut Pools,

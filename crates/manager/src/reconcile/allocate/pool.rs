@@ -1,5 +1,5 @@
-//! Free addresses per network, as one pass sees them: tasks and nodes count up from the bottom of the ranges, virtual
-//! addresses of services down from the top.
+//! Per-network IP allocation within one pass. Task and node addresses are allocated upward from the bottom of the range,
+//! and virtual IPs downward from the top.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,7 +14,7 @@ use super::subnet::{can_expand, expand, no_subnet_message};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::addresses::{AddressRefs, Addresses, adjust_count};
 
-/// The free addresses of networks, each looked at when it is first needed.
+/// Address pools by network ID, built lazily.
 pub(crate) struct Pools {
     addresses: Addresses,
     pools: BTreeMap<String, Option<Pool>>,
@@ -22,15 +22,16 @@ pub(crate) struct Pools {
 
 pub(crate) struct Pool {
     name: String,
-    /// It would have got another subnet, had there been one.
+    /// Whether the network gets an additional subnet when it is exhausted.
     auto_expands: bool,
     subnets: Vec<Ipv4Net>,
     ranges: Vec<RangeInclusive<u32>>,
-    /// Gateways and the like, which nobody gets.
+    /// Gateways and other reserved addresses, which are never allocated.
     reserved: HashSet<u32>,
-    /// Remembered ones are taken only when nothing else is free, since names and connections that point there may linger.
+    /// Addresses in use or recently released. Released addresses are reused last, because DNS records and connections
+    /// may still refer to them.
     usage: Arc<AddressRefs>,
-    /// How many addresses were looked at from below, and from above.
+    /// Number of addresses scanned from the bottom (`low`) and the top (`high`).
     low: u64,
     high: u64,
 }
@@ -50,12 +51,12 @@ impl Pools {
         Pools { addresses, pools: BTreeMap::new() }
     }
 
-    /// Whether nobody has an address in the network.
+    /// Returns whether the network has no allocated addresses.
     pub(crate) fn is_unused(&self, network_id: &str) -> bool {
         self.addresses.get(network_id).live.is_empty()
     }
 
-    /// An address for a task or a node; if there is none, why.
+    /// Allocates an address for a task or node.
     pub(crate) fn allocate(
         &mut self,
         pass: &mut Pass<'_>,
@@ -64,7 +65,7 @@ impl Pools {
         self.allocate_with(pass, network_id, Pool::lowest)
     }
 
-    /// An address for a service; if there is none, why.
+    /// Allocates a virtual IP for a service.
     pub(crate) fn allocate_vip(
         &mut self,
         pass: &mut Pass<'_>,
@@ -73,7 +74,7 @@ impl Pools {
         self.allocate_with(pass, network_id, Pool::highest)
     }
 
-    /// Takes this address; if it cannot be had, why.
+    /// Allocates a specific address. Fails if it is outside the network's subnets or already in use.
     pub(crate) fn claim(
         &mut self,
         pass: &Pass<'_>,
@@ -91,7 +92,7 @@ impl Pools {
         };
         let Some(requested) = address.parse::<Ipv4Addr>().ok().filter(in_subnet).map(u32::from)
         else {
-            return Err(format!("address {address} is in no subnet of network {}", name()));
+            return Err(format!("address {address} is not in any subnet of network {}", name()));
         };
         if pool.is_used(requested) {
             return Err(format!("address {address} of network {} is already in use", name()));
@@ -100,7 +101,7 @@ impl Pools {
         Ok(())
     }
 
-    /// Gives back what was taken in this pass, or is not needed any more.
+    /// Releases an address that was allocated in this pass or is no longer needed.
     pub(crate) fn release(&mut self, network_id: &str, address: &str) {
         if let Some(Some(pool)) = self.pools.get_mut(network_id)
             && let Ok(address) = address.parse::<Ipv4Addr>().map(u32::from)
@@ -111,19 +112,19 @@ impl Pools {
         }
     }
 
-    /// Whether every address of the network is held.
+    /// Returns whether the network has no free addresses.
     pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &str) -> bool {
         self.get(pass, network_id).is_some_and(|pool| pool.available() == 0)
     }
 
-    /// The network's pool; `None` while it has no subnet.
+    /// Returns the network's pool, or `None` if it has no subnet yet.
     pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &str) -> Option<&mut Pool> {
         let pool = self.pools.entry(network_id.to_owned());
         let pool = pool.or_insert_with(|| {
             let network = pass.network(network_id)?;
             let mut pool = Pool::new(network, self.addresses.get(network_id))?;
             if network.driver() == Driver::Macvlan {
-                // The hosts are in such a network themselves.
+                // The hosts have their own addresses on a macvlan network.
                 pool.reserved.extend(host_addresses(pass).map(u32::from));
             }
             Some(pool)
@@ -131,7 +132,7 @@ impl Pools {
         pool.as_mut()
     }
 
-    /// A full network grows, if it may.
+    /// Allocates the address selected by `choose`, expanding an exhausted network if possible.
     fn allocate_with(
         &mut self,
         pass: &mut Pass<'_>,
@@ -175,11 +176,11 @@ impl Pool {
         })
     }
 
-    /// The network has this subnet too.
+    /// Adds a subnet to the pool.
     fn extend(&mut self, subnet: Ipv4Net) {
         self.subnets.push(subnet);
         self.ranges.push(range(&subnet, &[]));
-        // There is a new upper end.
+        // Restart the downward scan from the new upper bound.
         self.high = 0;
     }
 
@@ -187,22 +188,22 @@ impl Pool {
         self.reserved.contains(&address) || self.usage.live.contains_key(&address)
     }
 
-    /// Held by nobody, now or lately.
+    /// Returns whether the address is neither in use nor recently released.
     fn is_fresh(&self, address: u32) -> bool {
         !self.is_used(address) && !self.usage.released.contains_key(&address)
     }
 
-    /// Whether the network gets another subnet when it is full.
+    /// Returns whether the network gets an additional subnet when it is exhausted.
     pub(crate) fn auto_expands(&self) -> bool {
         self.auto_expands
     }
 
-    /// How many addresses can be given out at all.
+    /// Returns the total number of allocatable addresses.
     pub(crate) fn size(&self) -> u64 {
         self.ranges.iter().map(range_len).sum()
     }
 
-    /// How many of them nobody holds.
+    /// Returns the number of free addresses.
     pub(crate) fn available(&self) -> u64 {
         let live = self.usage.live.keys().filter(|address| !self.reserved.contains(address));
         let inside = |address: &&u32| self.ranges.iter().any(|range| range.contains(address));
@@ -231,7 +232,7 @@ impl Pool {
         self.ranges.iter().rev().flat_map(|r| r.clone().rev()).find(|a| !self.is_used(*a))
     }
 
-    /// The n-th address.
+    /// Returns the address at `position` across all ranges.
     fn nth(&self, mut position: u64) -> Option<u32> {
         for range in &self.ranges {
             if position < range_len(range) {
@@ -245,18 +246,19 @@ impl Pool {
     fn exhausted_message(&self) -> String {
         let subnets: Vec<String> = self.subnets.iter().map(ToString::to_string).collect();
         let (name, size) = (&self.name, self.size());
-        let detail = if self.auto_expands { ", and no subnet is free for it to grow" } else { "" };
+        let detail =
+            if self.auto_expands { ", and no free subnet is available for expansion" } else { "" };
         format!(
-            "no address is free in network {name} ({}, {} of {size} in use){detail}: grow it with \
-             'swarmctl network update --add-subnet CIDR {name}', or remove services or tasks from \
-             it",
+            "no free address in network {name} ({}, {} of {size} in use){detail}: expand it \
+             with 'swarmctl network update --add-subnet CIDR {name}', or remove services or \
+             tasks from it",
             subnets.join(", "),
             size - self.available()
         )
     }
 }
 
-/// What can be given out of a subnet: all but its first and last address, or the range that was asked for.
+/// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP range if any.
 fn range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
     let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
     let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
@@ -265,7 +267,7 @@ fn range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
     first..=last
 }
 
-/// Gateways and reserved addresses; an IPv6 one stands for the IPv4 address that it carries.
+/// Returns the gateways and reserved addresses. An IPv6 address reserves the IPv4 address embedded in it.
 fn reserved_addresses(network: &Network, ipam: &[IpamConfig]) -> HashSet<u32> {
     let gateways = [&network.gateway, &network.gateway6];
     let reserved = ipam.iter().flat_map(|config| config.reserved.values());

@@ -1,4 +1,4 @@
-//! Published ports of the routing mesh: one number per protocol in the whole cluster.
+//! Allocation of routing mesh ports, which are unique per protocol across the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use swarm_api::{PortConfig, Protocol, Service};
 
 use crate::reconcile::pass::Pass;
 
-/// From where ports are chosen for those who name none.
+/// Range for dynamically assigned ports.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30000..=32767;
 
-/// The service's ports with numbers for all ingress ones: chosen numbers are kept as long as the port stays the same.
-/// If none is free, or another service has what was asked for, why. `control` refuses the latter, so it comes up only
-/// where ports changed hands behind it.
+/// Returns the service's ports with a published number for each ingress port. A dynamic number is retained while its
+/// port is unchanged. Fails if the range is exhausted or another service holds a requested port. `control` rejects such
+/// conflicts, so they occur only if the port was reassigned after validation.
 pub(crate) fn allocate_ports(
     pass: &Pass<'_>,
     service: &Service,
@@ -43,7 +43,7 @@ pub(crate) fn allocate_ports(
             existing.map(|h| h.published).or_else(|| find_free(pass, port.protocol(), &used));
         port.published = number.ok_or_else(|| {
             format!(
-                "no port is free from {} to {}: publish with a number of your own",
+                "no free port in the range {} to {}: specify a published port",
                 DYNAMIC_PORTS.start(),
                 DYNAMIC_PORTS.end()
             )
@@ -53,7 +53,8 @@ pub(crate) fn allocate_ports(
     Ok(ports)
 }
 
-/// The first number that no service has, and no program on a node: its clients would be led to the service.
+/// Returns the first port that is not used by a service or by a host process on any node. The service would intercept
+/// that process's traffic.
 fn find_free(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
     let host_ports: BTreeSet<&u32> =
         pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
@@ -64,7 +65,7 @@ fn find_free(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -
 
 fn conflict_message(port: &PortConfig, owner: &Service) -> String {
     let (number, name) = (port.published, owner.spec_name());
-    format!("port {number} is published by service {name} already: publish another one")
+    format!("port {number} is already published by service {name}: use a different port")
 }
 
 fn key(port: &PortConfig) -> (i32, u32) {
@@ -75,8 +76,8 @@ fn other_services<'a>(pass: &'a Pass<'_>, service: &Service) -> impl Iterator<It
     pass.all_services().filter(|other| other.id != service.id)
 }
 
-/// One of the wanted ports that this service was given and still asks for: two may change theirs with each other. They are found
-/// by their keys.
+/// Returns a port in `requested` that `service` holds and still requests. Ports that it no longer requests do not
+/// conflict, so two services can swap ports.
 fn conflict<'p>(
     service: &Service,
     requested: &BTreeMap<(i32, u32), Vec<&'p PortConfig>>,
@@ -96,7 +97,7 @@ fn conflict<'p>(
         .map(|(_, port)| *port)
 }
 
-/// Both what others have and what they ask for: a number that a spec names belongs to its service before it is allocated.
+/// Returns the ports allocated to or requested by other services. A port in a spec is reserved even before it is allocated.
 fn used_ports(pass: &Pass<'_>, service: &Service) -> BTreeSet<(i32, u32)> {
     other_services(pass, service)
         .flat_map(|other| {

@@ -1,4 +1,4 @@
-//! Virtual addresses and published ports of a service.
+//! Allocation of service virtual IPs and published ports.
 
 use swarm_api::{Driver, Endpoint, EndpointMode, Service, VirtualIp, name};
 
@@ -7,8 +7,8 @@ use super::port::allocate_ports;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::ingress;
 
-/// Brings the service's endpoint in line with its spec. If something cannot be had, why: its tasks wait meanwhile, and
-/// what could be had is kept.
+/// Reconciles the service's endpoint with its spec. On failure, partial allocations are kept and the service's tasks
+/// remain pending.
 pub(crate) fn allocate_service(
     pass: &mut Pass<'_>,
     pools: &mut Option<Pools>,
@@ -21,7 +21,7 @@ pub(crate) fn allocate_service(
         EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),
     };
-    // What goes to a network of the hosts passes none of our rules.
+    // Macvlan traffic bypasses the load balancing rules.
     network_ids.retain(|id| pass.network(id).is_none_or(|n| n.driver() != Driver::Macvlan));
     let mut endpoint = service.endpoint.take().unwrap_or_default();
     endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
@@ -43,13 +43,14 @@ pub(crate) fn allocate_service(
     error.map_or(Ok(()), Err)
 }
 
-/// Networks of the service that have addresses, with the ingress network if it publishes ports there; if one is not there, why.
+/// Returns the service's cluster networks, including the ingress network if it publishes ingress ports. Fails if a
+/// network does not exist.
 pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec<String>, String> {
     let mut networks = Vec::new();
     let configs = service.networks();
     for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
         let Some(network) = pass.network(&config.target) else {
-            return Err(format!("network {} is gone", config.target));
+            return Err(format!("network {} no longer exists", config.target));
         };
         if !networks.contains(&network.id) {
             networks.push(network.id.clone());
@@ -57,7 +58,10 @@ pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec
     }
     if service.has_ingress_ports() {
         let Some(network) = ingress(pass) else {
-            return Err("the ingress network is gone, and the service publishes ports on it".into());
+            return Err(
+                "the service publishes ingress ports, but the ingress network no longer exists"
+                    .into(),
+            );
         };
         networks.push(network.id.clone());
     }

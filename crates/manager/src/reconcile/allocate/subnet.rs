@@ -1,4 +1,4 @@
-//! Choosing IPv4 subnets for networks, and further ones for those that are full.
+//! IPv4 subnet selection for new networks and automatic expansion of exhausted networks.
 
 use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
@@ -8,12 +8,13 @@ use super::address_pool::ipv4_pools;
 use super::free_subnet::{UsedRanges, describe_overlapping_routes};
 use crate::reconcile::pass::Pass;
 
-/// Shortest prefix of a subnet that a full network gets in addition.
+/// Minimum prefix length of a subnet added by expansion.
 const MIN_EXPANSION_PREFIX_LEN: u8 = 16;
-/// The ingress network tells nodes apart by 16 bits, two numbers of which mean something else.
+/// Maximum size of the ingress network. It identifies nodes by a 16-bit number with two reserved values.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
-/// The first node of a new cluster has not said yet what its host reaches: the first networks wait for that moment.
+/// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first node has reported its
+/// host routes.
 pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
     let mut nodes = pass.all_nodes().peekable();
     let has_description = |n: &Node| n.description.as_ref().is_some_and(|d| d.platform.is_some());
@@ -25,8 +26,8 @@ pub(crate) fn free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     choose(pass, name, |used| pools.iter().find_map(|pool| used.find_free(*pool, prefix_len)))
 }
 
-/// What `find` takes of what is free. Where hosts reach everything else by routes of their own, a network from which some of that
-/// is out of reach is better than none.
+/// Selects a free subnet with `find`. If host routes cover every candidate, ignores them, because a network that shadows
+/// some routes is preferable to no network.
 fn choose(
     pass: &Pass<'_>,
     name: &str,
@@ -40,19 +41,20 @@ fn choose(
             network = name,
             %subnet,
             routes,
-            "no subnet is free of the hosts' routes: containers cannot reach what lies behind them"
+            "all free subnets overlap host routes; containers will be unable to reach the \
+             overlapped destinations"
         );
         Some(subnet)
     })
 }
 
-/// Whether the network gets another subnet when it is full: not if somebody has said which ones it has.
+/// Returns whether the network can be expanded automatically. Macvlan networks and networks with explicit subnets cannot.
 pub(crate) fn can_expand(network: &Network) -> bool {
     network.driver() != Driver::Macvlan && network.configured_subnets().is_empty()
 }
 
-/// Gives the network a further subnet. That is as large as all it has had, if there is one: so it has few of them, whatever
-/// its size. What it has stays as it is, and so do all who have addresses there.
+/// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which keeps the number of
+/// subnets small. Existing subnets and addresses are unchanged.
 pub(crate) fn expand(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
     let current_size: u64 = network.subnets().iter().map(address_count).sum();
@@ -78,16 +80,16 @@ fn address_count(subnet: &Ipv4Net) -> u64 {
     1 << (32 - subnet.prefix_len())
 }
 
-/// What to say when there was no subnet for a network.
+/// Returns the error message for a network without a subnet.
 pub(crate) fn no_subnet_message(pass: &Pass<'_>, name: &str) -> String {
     if !host_routes_reported(pass) {
-        return format!("network {name} gets its subnet when a node has registered");
+        return format!("network {name} has no subnet yet: waiting for a node to register");
     }
     let (pools, prefix_len) = ipv4_pools(pass);
     let pools: Vec<String> = pools.iter().map(ToString::to_string).collect();
     format!(
-        "no subnet is free for network {name} (pool {}, /{prefix_len} each): \
-         remove networks that are not used or create it with --subnet",
+        "no free subnet for network {name} (pool {}, /{prefix_len} each): remove unused \
+         networks or create it with --subnet",
         pools.join(", ")
     )
 }

@@ -1,4 +1,4 @@
-//! Addresses of a task, once its node is known.
+//! Address allocation for scheduled tasks.
 
 use swarm_api::{NetworkAttachment, Service, Task, name};
 
@@ -7,8 +7,8 @@ use super::pool::Pools;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::ingress;
 
-/// Addresses in all networks of the task, and one for its node in each where it has none yet. If one cannot be had, why;
-/// then nothing stays taken for the task.
+/// Allocates an address in each of the task's networks and attaches its node where necessary. On failure, the task's
+/// addresses are released.
 pub(crate) fn attach_task(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
@@ -32,7 +32,7 @@ pub(crate) fn attach_task(
     Err(reason)
 }
 
-/// An address in one network, and one for its node there if that has none yet. If one cannot be had, why.
+/// Allocates an address in a network, attaching the node first if necessary.
 pub(crate) fn allocate_address(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
@@ -45,7 +45,7 @@ pub(crate) fn allocate_address(
     pools.allocate(pass, network_id)
 }
 
-/// As [`attach_one`], with this address of the network; if it cannot be had, why.
+/// Like [`allocate_address`], but allocates a specific address.
 pub(crate) fn claim_address(
     pass: &mut Pass<'_>,
     pools: &mut Pools,
@@ -62,7 +62,7 @@ pub(crate) fn claim_address(
     Ok(address.to_owned())
 }
 
-/// The task's networks, without addresses yet.
+/// Returns the task's network attachments, without addresses.
 fn task_attachments(
     pass: &Pass<'_>,
     service: &Service,
@@ -72,7 +72,7 @@ fn task_attachments(
     let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
     for config in configs.iter().filter(|c| !name::is_node_network(&c.target)) {
         if pass.network(&config.target).is_none() {
-            return Err(format!("network {} is gone", config.target));
+            return Err(format!("network {} no longer exists", config.target));
         }
         let network_id = config.target.clone();
         attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });

@@ -1,5 +1,4 @@
-//! How many addresses each network has in use, and how many subnets are left, by the allocator's own arithmetic. Users are shown
-//! it.
+//! Address and subnet usage reports for users, computed with the allocator's own logic.
 
 use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
@@ -15,10 +14,10 @@ use super::subnet::can_expand;
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::cache::PassCache;
 
-/// A service that had so many replicas.
+/// A service with a hypothetical replica count.
 pub type Projection<'a> = (&'a Service, u64);
 
-/// What all networks and pools have, and what `wish` would take more at most.
+/// Returns the usage of all networks and pools, including the maximum additional demand of `projection`.
 pub fn usage(view: &View, projection: Option<Projection<'_>>) -> GetAddressUsageResponse {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
@@ -62,7 +61,7 @@ fn network_usage(pass: &Pass<'_>, pools: &mut Pools, network: &Network) -> Netwo
     }
 }
 
-/// Each task more takes an address; so does each node that gets its first task of the network.
+/// Adds one address per additional task and one per node that would be newly attached to the network.
 fn add_projection(
     pass: &Pass<'_>,
     (service, replicas): Projection<'_>,

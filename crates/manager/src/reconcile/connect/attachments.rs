@@ -1,5 +1,5 @@
-//! Addresses of guests: containers that a node's users run by themselves, in networks of the cluster. The node names all that it
-//! has, and the passes see by its object which addresses are in use.
+//! Address allocation for standalone containers attached to cluster networks. Each node reports its complete set of
+//! attachments, which is stored in the node object so that the reconciler treats the addresses as used.
 
 use std::collections::HashMap;
 
@@ -11,17 +11,17 @@ use super::Connector;
 use crate::reconcile::allocate::{Pools, allocate_address, claim_address};
 use crate::reconcile::pass::Pass;
 
-/// A node with other guests than before.
+/// Result of replacing a node's container attachments.
 pub(crate) struct SyncResult {
     pub(crate) node: Node,
-    /// Networks that had to grow.
+    /// Networks that were expanded.
     pub(crate) networks: Vec<Network>,
-    /// Each guest as the node has it from now on, or why it cannot; in the order of the request.
+    /// The resulting attachment or error for each requested attachment, in request order.
     pub(crate) results: Vec<Result<ContainerAttachment, String>>,
 }
 
 impl Connector {
-    /// The node with these guests and no others. Those without an address get one.
+    /// Replaces the node's container attachments with `requested` and allocates any missing addresses.
     pub(crate) fn sync_attachments(
         &mut self,
         view: &View,
@@ -32,7 +32,7 @@ impl Connector {
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, 0, &mut no_ids);
         let mut node = node.clone();
-        // The addresses of those that have gone are free for the others.
+        // Release removed attachments first, so that their addresses can be reused.
         node.container_attachments.retain(|existing| {
             requested.iter().any(|attachment| is_same_attachment(attachment, existing))
         });
@@ -45,7 +45,7 @@ impl Connector {
                 .iter()
                 .find(|existing| is_same_attachment(&attachment, existing))
                 .map(|existing| &existing.address);
-            // An earlier answer may not have reached the node.
+            // The node may have missed an earlier response.
             if let Some(existing) = existing.filter(|existing| {
                 attachment.address.is_empty() || attachment.address == **existing
             }) {
@@ -63,23 +63,23 @@ impl Connector {
         };
         let results: Vec<Result<ContainerAttachment, String>> =
             requested.into_iter().map(&mut allocate).collect();
-        // It may have come into networks.
+        // The node may have been attached to new networks.
         let mut node = pass.nodes.remove(&id).unwrap_or(node);
         node.container_attachments = results.iter().flatten().cloned().collect();
         SyncResult { node, networks: pass.networks.into_values().collect(), results }
     }
 }
 
-/// Limits the addresses that a worker's containers take, so that a worker can neither fill a network nor keep growing it.
+/// Limits the addresses used by a worker's containers, so that a worker cannot exhaust a network or expand it indefinitely.
 struct AddressQuota<'n> {
-    /// The node, with the containers that keep their addresses.
+    /// The node, with only its retained attachments.
     node: &'n Node,
-    /// Number of further addresses that the node may take, by network ID.
+    /// Remaining number of addresses, by network ID.
     remaining: HashMap<String, u64>,
 }
 
 impl AddressQuota<'_> {
-    /// Counts one more address in the network. Returns the error message if the quota is used up.
+    /// Charges one address to the network's quota. Fails if the quota is exhausted.
     fn take(&mut self, pass: &Pass<'_>, pools: &mut Pools, network_id: &str) -> Result<(), String> {
         let node = self.node;
         let Some(pool) = pools.get(pass, network_id).filter(|_| node.role() == NodeRole::Worker)
@@ -93,7 +93,7 @@ impl AddressQuota<'_> {
             if pool.auto_expands() {
                 return (pool.size() / 2).saturating_sub(used);
             }
-            // At least as many addresses stay free as the containers hold. The node may need one itself.
+            // Keep at least as many addresses free as the containers use. The node may need one too.
             let is_attached = node.attachments.iter().any(|a| a.network_id == network_id);
             pool.available().saturating_sub(used + u64::from(!is_attached)) / 2
         });
@@ -108,7 +108,7 @@ impl AddressQuota<'_> {
     }
 }
 
-/// Whether both are one container in one network.
+/// Returns whether both attachments refer to the same container and network.
 fn is_same_attachment(a: &ContainerAttachment, b: &ContainerAttachment) -> bool {
     (&a.container_id, &a.network_id) == (&b.container_id, &b.network_id)
 }

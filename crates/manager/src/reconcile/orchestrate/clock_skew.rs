@@ -1,15 +1,15 @@
-//! Times that a leader wrote whose clock was ahead of this one's. Delays are counted from them, and would be longer by as much
-//! as the two clocks differ. Nothing has happened later than now: such a task's times are moved here, once.
+//! Corrects task timestamps written by a previous leader with a clock that was ahead. Delays are measured from these
+//! timestamps and would otherwise be extended by the skew. Timestamps in the future are shifted back once.
 
 use swarm_api::time::{from_nanos, to_nanos};
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::status_at;
 
-/// A pass may wait for its turn, and read what was written meanwhile.
+/// Allowed skew in nanoseconds. A queued pass may read changes committed after its timestamp was taken.
 const MAX_SKEW: i64 = 1_000_000_000;
 
-/// Moves the times of the service's tasks that lie ahead. What lies between two times of a task stays.
+/// Shifts future timestamps of the service's tasks back to the present, preserving the intervals between a task's timestamps.
 pub(crate) fn correct(pass: &mut Pass<'_>, service_id: &str) {
     let now = pass.now;
     let tasks = pass.tasks_of_service(service_id);

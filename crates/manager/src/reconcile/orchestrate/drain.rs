@@ -1,5 +1,5 @@
-//! Leaving drained nodes: slots move to others at the pace at which the service is updated, and the replacement starts first
-//! where it can. Tasks that can run nowhere else just end.
+//! Node draining. Slots move to other nodes at the service's update parallelism, and the replacement starts first if
+//! possible. Tasks that cannot run on another node are stopped.
 
 use swarm_api::time::to_nanos;
 use swarm_api::{Service, Task, TaskState, UpdateConfig, UpdateOrder};
@@ -14,8 +14,8 @@ use crate::reconcile::slot::{
     Slot, is_prepared, may_overlap, self_terminated, slots, update_order,
 };
 
-/// How many slots of a service may begin to move in this pass, and who has to stay for its clients; found out when the first
-/// one is to move.
+/// Per-pass limits on moving a service's slots: the remaining parallelism and the tasks that must keep serving. Computed
+/// on first use.
 #[derive(Default)]
 pub(crate) struct DrainBudget {
     remaining: Option<usize>,
@@ -30,7 +30,7 @@ impl DrainBudget {
         fits
     }
 
-    /// Whether the slot's task may stop before another one runs in its place.
+    /// Returns whether the slot's task can stop before its replacement is running.
     fn release(&mut self, pass: &Pass<'_>, service: &Service, slot: &Slot) -> bool {
         let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
         self.serving
@@ -39,7 +39,7 @@ impl DrainBudget {
     }
 }
 
-/// The update's parallelism without the slots that are on their way already.
+/// Returns the update parallelism minus the number of slots that are already moving.
 fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let parallelism = match config.map_or(1, |u| u.parallelism) {
@@ -51,14 +51,15 @@ fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     parallelism.saturating_sub(moving)
 }
 
-/// Its newest task is to run and does not yet. One that crashes is not on its way: it would hold up the others for ever.
+/// Returns whether the slot's newest task is still starting. A crash-looping task is excluded, because it would block
+/// the other slots indefinitely.
 fn is_moving(tasks: &[&Task]) -> bool {
     let newest = tasks.iter().rev().find(|t| t.should_run() && !t.is_terminal());
     newest.is_some_and(|t| t.state() < TaskState::Running && t.consecutive_failures == 0)
 }
 
-/// Moves a slot, whose tasks are `tasks` and `living` those as wanted, off its drained node if it has one. The replacement
-/// runs first wherever it can; elsewhere it is there to be started, at least.
+/// Moves a slot off a draining node. `tasks` are all of the slot's tasks and `live` is the active subset. The old task
+/// stops once the replacement is running or, if they cannot overlap, prepared.
 pub(crate) fn drain_slot(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -73,16 +74,16 @@ pub(crate) fn drain_slot(
     let due = last.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now);
     let is_delayed = due.is_some() && last.state() < TaskState::Running;
     if is_delayed && remaining.is_empty() && !service.is_global() {
-        // It has crashed, and waits to be started again. That it can do elsewhere, and for as long.
+        // The task is waiting out a restart delay, which can continue on another node.
         draining.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
         return replace(pass, service, last, TaskState::Ready, due);
     }
     let should_move = remaining.is_empty() && !service.is_global() && should_restart(last, tasks);
     let is_replaced = remaining.iter().any(|t| t.state() == TaskState::Running);
-    // A job begins anew elsewhere: nothing is gained by going on with it here.
+    // A job task restarts from scratch on another node, so there is no benefit in keeping it running.
     let should_stop = (remaining.is_empty() && !should_move) || service.is_job();
     let prepared = remaining.iter().any(|t| is_prepared(pass, t));
-    // The last one that takes requests leaves when another one does.
+    // The last task that serves requests stops only after another task is serving.
     let can_stop = |budget: &mut DrainBudget| {
         is_replaced || service.is_job() || budget.release(pass, service, &Slot::for_task(last))
     };
@@ -94,7 +95,7 @@ pub(crate) fn drain_slot(
     }
 }
 
-/// Makes the task that takes over from `last`, one of the slot's `tasks`.
+/// Creates the replacement for `last`, one of the slot's `tasks`.
 fn create_replacement(
     pass: &mut Pass<'_>,
     service: &Service,

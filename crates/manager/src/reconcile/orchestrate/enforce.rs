@@ -1,5 +1,6 @@
-//! The enforcer: tasks on a node that does not suit them any more (its labels, role or resources changed) are taken
-//! from it. Restarts then replace them elsewhere. Host ports and platforms do not change under a running task.
+//! Constraint enforcer. Evicts tasks from a node that no longer satisfies their requirements because its labels, role or
+//! resources changed. The restart logic then replaces them. Host ports and platforms are not checked, because they
+//! cannot change while a task runs.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +11,17 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::Slot;
 use crate::reconcile::slot::up_to_date::{matches_spec, meets_constraints};
 
-/// Rejects the tasks of the node that may not be there, and notes their services.
+/// Rejects the node's ineligible tasks and adds their service IDs to `services`.
 pub(crate) fn enforce(pass: &mut Pass<'_>, node_id: &str, services: &mut BTreeSet<String>) {
     let Some(node) = pass.node(node_id) else { return };
     if !node.is_available() {
         return;
     }
-    // Those that wait for the node's leave are not there yet.
+    // Tasks that the node has not admitted yet do not use its resources.
     let live = pass.tasks_of_node(node_id).filter(|t| t.is_on_node() && t.should_run());
     let mut live: Vec<&Task> = live.collect();
     live.sort_by_key(|t| (pass.age_rank(t), &t.id));
-    // Older tasks come first.
+    // Older tasks have priority for resources.
     let mut available =
         node.description.as_ref().and_then(|d| d.resources.as_ref()).map(NodeResources::new);
     let mut fits = |t: &Task| available.as_mut().is_none_or(|available| available.try_reserve(t));
@@ -44,7 +45,7 @@ pub(crate) fn enforce(pass: &mut Pass<'_>, node_id: &str, services: &mut BTreeSe
     }
 }
 
-/// It has what the task before it in its slot still has there.
+/// Returns whether the task reuses the reservation of its predecessor in the same slot and on the same node.
 fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
     let is_predecessor = |t: &Task| {
         t.id != task.id
@@ -56,8 +57,8 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
         && pass.tasks_of_service(&task.service_id).any(is_predecessor)
 }
 
-/// By the service's constraints if the task is up to date, by its own otherwise: an update that changes constraints
-/// moves tasks at its own pace.
+/// Checks the service's constraints if the task is up to date and the task's own constraints otherwise, so that a
+/// constraint change moves tasks as a rolling update.
 fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
     let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
     let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());

@@ -1,4 +1,4 @@
-//! Global services: one task on each node that suits.
+//! Global services: one task on each eligible node.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::up_to_date::meets_constraints;
 use crate::reconcile::slot::{Slot, slots};
 
-/// Makes the tasks that are missing, and stops those on nodes that do not suit any more.
+/// Creates missing tasks and stops tasks on nodes that are no longer eligible.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let eligible = eligible_nodes(pass, service);
     let by_slot = slots(pass, &service.id);
     let mut to_stop = Vec::new();
     for (slot, tasks) in &by_slot {
         let desired = match pass.node(&slot.node_id) {
-            // Kept as it is: when it is heard of again, its task may still run.
+            // Leave the task unchanged: it may still be running when the node reconnects.
             Some(node) if node.is_down() => continue,
             Some(_) if eligible.contains_key(&slot.node_id) => continue,
             Some(_) => TaskState::Shutdown,
@@ -41,7 +41,7 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Nodes that may have a task of a global service, and whether each takes new ones now.
+/// Returns the nodes eligible for a global service, and whether each currently accepts new tasks.
 pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<String, bool> {
     let Some(spec) = service.task_spec() else { return BTreeMap::new() };
     let fits =
@@ -49,7 +49,7 @@ pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<Str
     pass.all_nodes().filter(fits).map(|n| (n.id.clone(), n.is_available())).collect()
 }
 
-/// Whether the node is to have a task of a global service with these tasks, whatever has become of the last one.
+/// Returns whether the node should run a task of a global service with this spec, regardless of the state of its last task.
 pub(crate) fn should_have_task(node: &Node, spec: &TaskSpec) -> bool {
     node.is_available() && meets_constraints(node, spec)
 }

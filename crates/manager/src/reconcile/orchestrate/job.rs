@@ -1,6 +1,5 @@
-//! Jobs: tasks that run to their end. A job runs once for each change of it, or by its schedule; each run has slots of its
-//! own. Restarts care for what fails in them; this step begins runs that are due, fills their slots, and says when they are
-//! over.
+//! Job orchestration. A job runs once per spec change or on a schedule, and each run has its own slots. This step starts
+//! due runs, fills their slots and records their completion. Failed tasks are handled by the restart step.
 
 use std::collections::BTreeSet;
 
@@ -20,10 +19,10 @@ use crate::reconcile::slot::node_condition::{NodeCondition, may_run, stop_timeou
 use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::{Slot, slots};
 
-/// A scheduled run that begins so much later than it was due says so, nanoseconds.
+/// Delay in nanoseconds after which a scheduled run is reported as late.
 const LATE_THRESHOLD: i64 = 60 * 1_000_000_000;
 
-/// Takes the job's runs one step on.
+/// Advances the job's runs.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     let mut service = service.clone();
     start_due_run(pass.now, &mut service, wake);
@@ -31,7 +30,7 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake)
     let scheduled = service.schedule().is_some();
     let is_open = |run: &JobRun| match run.state() {
         RunState::Active => true,
-        // As long as it is the newest, a node that joins gets its task.
+        // The newest run of an unscheduled job also creates tasks for nodes that join later.
         RunState::Complete | RunState::Failed => !scheduled,
         RunState::Replaced => false,
     };
@@ -46,10 +45,10 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake)
     pass.put_service(service);
 }
 
-/// Begins the run that the schedule asks for: one, however often it was due since somebody last looked.
+/// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
 fn start_due_run(now: i64, service: &mut Service, wake: &mut Wake) {
     let Some(schedule) = service.schedule().cloned() else { return };
-    // `control` refuses every other schedule.
+    // `control` rejects invalid schedules.
     let Ok(cron) = CronSchedule::parse(&schedule) else { return };
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(to_nanos);
@@ -72,13 +71,13 @@ fn late_message(cron: &CronSchedule, due: i64, now: i64, count: u64) -> String {
     let since = cron.format_time(due);
     match count {
         0 | 1 if now - due < LATE_THRESHOLD => String::new(),
-        0 | 1 => format!("was due at {since}, while no manager led"),
-        _ => format!("was due {count} times since {since}, while no manager led, and runs once"),
+        0 | 1 => format!("was due at {since}, when there was no leader"),
+        _ => format!("was due {count} times since {since}, when there was no leader; running once"),
     }
 }
 
-/// Ends the tasks of runs that are over for another's sake, and lets go of those that nobody remembers. Returns whether a
-/// run may have tasks: not before the former ones have stopped, or one job would run twice.
+/// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new tasks can start,
+/// which requires these tasks to have stopped so that the job never runs twice concurrently.
 fn stop_obsolete_runs(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -108,16 +107,16 @@ fn stop_obsolete_runs(
     blocked_until.is_none()
 }
 
-/// The slots of one run.
+/// Slot counts of one run.
 #[derive(Default)]
 struct RunProgress {
-    /// Slots that need no new task.
+    /// Slots that do not need a new task.
     occupied: BTreeSet<Slot>,
-    /// Slots whose task has yet to end.
+    /// Number of slots with an unfinished task.
     live: u64,
-    /// Slots whose task ended with success.
+    /// Number of slots with a successfully completed task.
     completed: u64,
-    /// What became of the last task of a slot that is given up.
+    /// Failure reason of a slot that will not be retried.
     failure: Option<String>,
 }
 
@@ -150,14 +149,14 @@ fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
     let name = task.slot_name();
     if !task.is_terminal() {
         let host = pass.node(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
-        return format!("{name}: node {host} went down before it ended");
+        return format!("{name}: node {host} went down before the task finished");
     }
     let status = task.status.clone().unwrap_or_default();
     let reason = if status.err.is_empty() { status.message } else { status.err };
     format!("{name}: {reason}")
 }
 
-/// Fills the run's slots as far as they may be filled at a time, and notes when nothing is left to do.
+/// Fills the run's vacant slots up to the concurrency limit, and finishes the run when no work remains.
 fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     let progress = RunProgress::new(pass, service, run);
     let vacant: Vec<Slot> = match service.spec.as_ref().and_then(|s| s.mode.as_ref()) {
@@ -197,7 +196,7 @@ fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     }
 }
 
-/// The lowest free numbers, as many as may run beside the present ones.
+/// Returns the lowest-numbered vacant slots, up to the concurrency limit.
 fn vacant_slots(mode: ReplicatedJobMode, run: u64, progress: &RunProgress) -> Vec<Slot> {
     let capacity =
         usize::try_from(mode.max_concurrent.saturating_sub(progress.live)).unwrap_or(usize::MAX);

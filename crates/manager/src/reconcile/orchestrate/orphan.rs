@@ -1,4 +1,4 @@
-//! Gives up the tasks of nodes that have been down for long: they count as ended, whatever became of them.
+//! Marks tasks as orphaned when their node has been down for a long time.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use swarm_api::{Node, TaskState};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
 
-/// How long a node may be down until its tasks count as lost. Their history, addresses and ports are free then; should
-/// the node come back, it is told to stop them.
+/// Time a node must be down before its tasks are orphaned, which releases their history, addresses and ports. If the
+/// node returns, it is instructed to stop them.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Orphans the service's tasks on nodes that have been down for too long.
+/// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.
 pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wake: &mut Wake) {
     let mut orphaned = Vec::new();
     for task in pass.tasks_of_service(service_id).filter(|t| t.is_on_node()) {
@@ -23,11 +23,11 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wake: &mut Wak
         }
     }
     for id in orphaned {
-        pass.set_observed_state(&id, TaskState::Orphaned, "its node has been down for 24 hours");
+        pass.set_observed_state(&id, TaskState::Orphaned, "node has been down for 24 hours");
     }
 }
 
-/// When the tasks of this node count as lost, if it stays down.
+/// Returns the time at which the node's tasks are orphaned, or `None` if the node is not down.
 fn orphan_deadline(node: &Node) -> Option<i64> {
     let since = node.status.as_ref().filter(|_| node.is_down())?.since.as_ref()?;
     Some(to_nanos(since).saturating_add(nanos(ORPHAN_TIMEOUT)))

@@ -1,16 +1,16 @@
-//! The reaper: tasks that are history beyond what is kept, and tasks that are to be removed and have stopped.
+//! Task reaper. Deletes task history beyond the retention limit, and stopped tasks that are marked for removal.
 
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
 
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::slots;
 
-/// Tasks kept per slot at most, whatever the cluster and the restart policy ask for.
+/// Hard limit on retained tasks per slot, regardless of the cluster settings and restart policy.
 const MAX_HISTORY: usize = 100;
-/// Tasks kept beyond that while an update counts its failures.
+/// Additional tasks retained per slot during an update, for counting failures.
 const UPDATE_EXTRA_HISTORY: usize = 16;
 
-/// Tasks that no node ever got and nobody wants any more have ended.
+/// Shuts down tasks that were stopped before being assigned to a node.
 pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
     let never_ran = |t: &&Task| !t.should_run() && t.state() < TaskState::Assigned;
     let ids: Vec<String> =
@@ -24,7 +24,7 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
     }
 }
 
-/// Removes what is not kept of the service's tasks; `None` if the service itself is gone.
+/// Deletes the service's removed tasks and excess history. `service` is `None` if the service was deleted.
 pub(crate) fn reap(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
     let removable = |t: &&Task| t.desired_state() >= TaskState::Remove && t.is_terminal();
     let mut to_delete: Vec<String> =
@@ -42,12 +42,12 @@ pub(crate) fn reap(pass: &mut Pass<'_>, service_id: &str, service: Option<&Servi
     to_delete.iter().for_each(|id| pass.remove_task(id));
 }
 
-/// Tasks kept per slot. Restart attempts within a window are counted from the tasks, so as many are kept as are needed for
-/// that.
+/// Returns the number of tasks to retain per slot. Restart attempts within a window are counted from the history, so
+/// `max_attempts` overrides the cluster's limit.
 fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     let history = spec.map_or(defaults::TASK_HISTORY, |s| s.task_history_limit);
-    // Below 0: all, as far as there is room for them.
+    // A negative limit retains all tasks, up to `MAX_HISTORY`.
     let history = usize::try_from(history).unwrap_or(MAX_HISTORY);
     let restart: RestartPolicy = service.task_spec().and_then(|t| t.restart).unwrap_or_default();
     let base = match usize::try_from(restart.max_attempts).unwrap_or(usize::MAX) {

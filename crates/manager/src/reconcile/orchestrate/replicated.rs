@@ -1,4 +1,4 @@
-//! Replicated services: as many numbered slots as the service asks for.
+//! Replicated services: one numbered slot per replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::reconcile::slot::new_task::{create_task, with_delay_flag};
 use crate::reconcile::slot::restart_policy::is_occupied;
 use crate::reconcile::slot::{Slot, replicas, slots};
 
-/// Makes the slots that are missing, and removes the tasks of those that are too many.
+/// Creates tasks for missing slots and removes the tasks of surplus slots.
 pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let target = usize::try_from(replicas(service)).unwrap_or(usize::MAX);
     let by_slot = slots(pass, &service.id);
@@ -23,7 +23,7 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     }
     let used: BTreeSet<u64> = occupied.keys().map(|slot| slot.number).collect();
     let free = (1..).filter(|number| !used.contains(number));
-    // The commit of these makes the next pass look for more.
+    // Committing these tasks triggers another pass, which creates the rest.
     let missing = free.take((target - occupied.len()).min(pass.remaining_capacity().max(1)));
     let missing: Vec<(Slot, bool)> = missing
         .map(|number| {
@@ -35,8 +35,8 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Tasks of the slots that are too many: those that have no node yet, then from the nodes with the most of them; there
-/// the ones that do not run, then the highest numbers.
+/// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first, then slots on the
+/// nodes with the most replicas. Within a node, non-running slots are removed first, then the highest numbers.
 fn surplus(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> Vec<String> {
     let mut ranked: Vec<(bool, u64, &str, &Vec<&Task>)> = occupied
         .iter()
@@ -59,7 +59,7 @@ fn surplus(occupied: &BTreeMap<&Slot, &Vec<&Task>>, target: usize) -> Vec<String
             (*share, tasks)
         })
         .collect();
-    // Stable: within equal shares, running ones and low numbers stay in front.
+    // The sort is stable, so running and low-numbered slots remain first among equal shares.
     by_share.sort_by_key(|(share, _)| *share);
     by_share.split_off(target).into_iter().flat_map(|(_, t)| t).map(|t| t.id.clone()).collect()
 }

@@ -1,5 +1,5 @@
-//! Restarts: tasks that ended, or whose node was lost or drained, are let go and replaced in their slot as their restart
-//! policy says. Also lets replacements run once their delay has passed and the old task has stopped.
+//! Restart supervisor. Replaces tasks that terminated or are on a down or draining node, according to their restart
+//! policy. Also starts replacements once their delay has elapsed and the old task has stopped.
 
 use swarm_api::time::to_nanos;
 use swarm_api::{Service, Task, TaskState};
@@ -18,7 +18,7 @@ use crate::reconcile::slot::restart_policy::{restart_delay, should_restart};
 use crate::reconcile::slot::up_to_date::matches_spec;
 use crate::reconcile::slot::{exited_unexpectedly, is_stop_first, slots, target_state};
 
-/// Lets go of tasks that ended or lost their node, and makes their replacements.
+/// Shuts down tasks that terminated or lost their node, and creates their replacements.
 pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     clock_skew::correct(pass, &service.id);
     let by_slot: Vec<Vec<Task>> = slots(pass, &service.id)
@@ -54,12 +54,12 @@ fn restart_slot(
             pass.set_observed_state(
                 &task.id,
                 TaskState::Orphaned,
-                "its node was removed from the swarm",
+                "node was removed from the swarm",
             );
         }
     }
     let is_lost = |t: &Task| match NodeCondition::for_task(pass, t) {
-        // A global task can run nowhere else: if its node comes back, it is still there.
+        // A global task cannot move, and may still be running when its node returns.
         NodeCondition::Down => !global,
         NodeCondition::Removed => true,
         NodeCondition::Healthy | NodeCondition::Draining => false,
@@ -89,8 +89,8 @@ fn restart_slot(
     }
 }
 
-/// When the task was to start, if it ended before that: it failed while it was prepared, for want of its image perhaps.
-/// Replaced only then, or its slot would spin as fast as preparing fails.
+/// Returns the task's scheduled start time if it failed earlier, during preparation (for example, on an image pull). The
+/// replacement is deferred until then to avoid a tight restart loop.
 fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<i64> {
     let due = task.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now)?;
     let would_spin = exited_unexpectedly(task)
@@ -99,9 +99,8 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot: &[Task]) -> Option<
     would_spin.then_some(due)
 }
 
-/// Lets go of tasks that their slot does not need: it has at most one task that is to stay, on firm ground and of the spec
-/// that is wanted if there is one, and at most one that such a task is to relieve. Others are left over from changes of mind
-/// (a drain taken back, an update overtaken).
+/// Shuts down redundant tasks. A slot keeps at most one long-lived task (on a healthy node and, if possible, up to date)
+/// and at most one task that it replaces. Any further tasks are left over from canceled drains or superseded updates.
 pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
     for tasks in slots(pass, &service.id).values() {
@@ -110,11 +109,11 @@ pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
         if live.len() < 2 {
             continue;
         }
-        // Best last: it runs, or was made last.
+        // Sort the preferred task last: the running one, otherwise the newest.
         live.sort_by_key(|t| t.state() == TaskState::Running);
         let on_healthy_node = |t: &Task| NodeCondition::for_task(pass, t) == NodeCondition::Healthy;
         let up_to_date = |t: &Task| matches_spec(pass, service, t);
-        // While an update is paused, a slot may have none: then one of the old spec stays.
+        // During a paused update, a slot may have no up-to-date task. An outdated task is kept in that case.
         let has_up_to_date = live.iter().any(|t| on_healthy_node(t) && up_to_date(t));
         let is_long_lived = |t: &&&Task| on_healthy_node(t) && (up_to_date(t) || !has_up_to_date);
         let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_long_lived);
@@ -126,7 +125,7 @@ pub(crate) fn remove_surplus(pass: &mut Pass<'_>, service: &Service) {
     surplus.iter().for_each(|id| pass.raise_desired_state(id, TaskState::Shutdown));
 }
 
-/// Lets waiting replacements run: their delay is over, and what held their slot has stopped.
+/// Starts prepared replacements once their delay has elapsed and their predecessor has stopped.
 pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     let mut due = Vec::new();
     let mut remaining = None;
@@ -137,8 +136,7 @@ pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
         for task in waiting {
             let earlier = tasks.iter().take_while(|t| t.id != task.id);
             let has_predecessor = earlier.copied().any(|t| is_active(pass, t));
-            // The other one is told to stop when this one is prepared. Whether both can run for a moment is known once it has a
-            // node.
+            // The predecessor is stopped once this task is prepared. Whether the two can overlap is determined at scheduling.
             let is_assigned = task.state() >= TaskState::Assigned;
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;
@@ -151,7 +149,7 @@ pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
             let start_after = task.start_after.as_ref().map(to_nanos);
             match start_after.max(free_at) {
                 Some(time) if time > pass.now => wake.at(time),
-                // Those that follow a failed one are restarts, which have a pace of their own.
+                // Restarts after a failure are limited by the restart policy instead of the update parallelism.
                 _ if has_predecessor && task.restart_count == 0 => {
                     let remaining = remaining
                         .get_or_insert_with(|| update::start_first_capacity(pass, service));
@@ -165,7 +163,7 @@ pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     due.iter().for_each(|id| pass.raise_desired_state(id, target_state(service)));
 }
 
-/// It runs or is to run, on a node that is there.
+/// Returns whether the task is running or about to run on a reachable node.
 fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run() && !task.is_terminal() && !is_node_lost(pass, task)
 }

@@ -1,8 +1,8 @@
-//! Services at rest: one task in each slot, which is to stay as and where it is. No step of a pass would decide anything about
-//! them, and seeing that costs a fraction of the steps. Most services are so most of the time.
+//! Fast path for settled services, which have exactly one up-to-date task on a healthy node in each slot. A pass would
+//! not change them, and this check is much cheaper than a full pass. Most services are settled most of the time.
 //!
-//! Tasks that only come further (prepared, started, running) leave a service at rest: a million that start at once are not
-//! looked at again with each of their reports. See `runner`.
+//! Normal task progress (prepared, starting, running) leaves a service settled, so a million tasks starting together do
+//! not trigger a pass for each status report. See `runner`.
 
 use swarm_api::{Service, Task, TaskState};
 
@@ -12,8 +12,8 @@ use crate::reconcile::slot::node_condition::NodeCondition;
 use crate::reconcile::slot::replicas;
 use crate::reconcile::slot::up_to_date::matches_spec;
 
-/// Whether nothing is to be decided about the service, and nothing will be until something but progress is heard of it. Its
-/// tasks may still wait for a node.
+/// Returns whether the service needs no orchestration until a change other than normal task progress. Its tasks may
+/// still be waiting to be scheduled.
 pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_updating()
         || service.is_global()
@@ -35,7 +35,7 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     slots.len() == count && count as u64 == replicas(service)
 }
 
-/// The task is to run, of the service's present spec, and its node is there for it.
+/// Returns whether the task is desired to run, has the current spec and is on a healthy node.
 fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task.desired_state() == TaskState::Running
         && !task.is_terminal()
@@ -44,12 +44,12 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
         && matches_spec(pass, service, task)
 }
 
-/// Whether the task has only come further on its way to run.
+/// Returns whether the change is only normal progress toward the running state.
 pub(crate) fn is_progress(old: &Task, new: &Task) -> bool {
     old.is_on_node() && new.is_on_node() && eq_ignoring_status(old, new)
 }
 
-/// Whether nothing differs but what its node reports. Names every field: a new one is not to be forgotten here.
+/// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.
 fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
     let Task {
         status: _,

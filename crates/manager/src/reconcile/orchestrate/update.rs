@@ -1,7 +1,7 @@
-//! Rolling updates and rollbacks: slots whose tasks are not as the service wants them are replaced a few at a time.
+//! Rolling updates and rollbacks. Outdated slots are replaced in batches.
 //!
-//! All it knows is in the store: the service's update status, its two specs, and the tasks with the times of their
-//! states. So a new leader goes on where the old one stopped.
+//! All state is in the store: the service's update status, its current and previous specs, and the task timestamps. A
+//! new leader therefore resumes an update where the previous leader stopped.
 
 mod outcome;
 mod slot;
@@ -24,16 +24,16 @@ use crate::reconcile::slot::serving::{AvailabilityGuard, SlotAvailability, task_
 use crate::reconcile::slot::up_to_date::matches_spec;
 use crate::reconcile::slot::{is_prepared, is_stop_first, self_terminated, status_at};
 
-/// How far the update of a slot is.
+/// Update progress of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotPhase {
-    /// Its update has not begun, or is over.
+    /// The slot's update has not started or is complete.
     Idle,
-    /// Its new task has no node yet.
+    /// The new task is waiting for a node.
     Pending,
-    /// It is being updated until the state of its task changes.
+    /// In progress until the new task changes state.
     InProgress,
-    /// It is being updated until this time, nanoseconds since the epoch.
+    /// In progress until the given time, in nanoseconds since the epoch.
     DelayedUntil(i64),
 }
 
@@ -50,8 +50,7 @@ struct Update<'s> {
     rolling_back: bool,
 }
 
-/// Tasks that nothing would change about are of the service's present version, whichever they were made for: they are up
-/// to date, and everybody can see it.
+/// Moves tasks that already match the current spec to the current spec version, so that they are reported as up to date.
 pub(crate) fn adopt(pass: &mut Pass<'_>, service: &Service) {
     let has_old_version = |t: &&Task| t.should_run() && t.spec_version != service.spec_version;
     let adopted: Vec<String> = pass
@@ -68,13 +67,13 @@ pub(crate) fn adopt(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Takes the service's update one step on.
+/// Advances the service's update.
 pub(crate) fn update(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     match service.update_state() {
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
         UpdateState::Updating | UpdateState::RollbackStarted => {}
         UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {
-            // The common case, on every pass: nothing is out of date.
+            // Fast path: all tasks are up to date.
             if pass.tasks_of_service(&service.id).all(|t| matches_spec(pass, service, t))
                 || !slot_updates(pass, service, pass.view.version())
                     .iter()
@@ -94,13 +93,16 @@ pub(crate) fn update(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
     let Some(service) = pass.service(&service.id).cloned() else { return };
     let update = Update::new(&service, pass.now);
     if let Some(last_serving) = update.advance(pass, wake) {
-        let reason =
-            format!("{last_serving} alone takes requests, and is replaced when another task does");
+        let reason = format!(
+            "{last_serving} is the only task serving requests and will be replaced when another \
+             task is running"
+        );
         set_progress_message(pass, &service, Some(&reason));
     }
 }
 
-/// In how many slots more a new task may run beside the old one. New tasks that waited for a node may all have one at once.
+/// Returns the number of additional slots in which a new task can start while the old one is running. This limit is
+/// needed because many pending tasks may be scheduled simultaneously.
 pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize {
     let Some(status) = service.update_status.as_ref() else { return usize::MAX };
     if !matches!(status.state(), UpdateState::Updating | UpdateState::RollbackStarted) {
@@ -109,9 +111,9 @@ pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize 
     let update = Update::new(service, pass.now);
     let has_started = |slot: &SlotUpdate| match update.phase(pass, slot) {
         SlotPhase::DelayedUntil(_) => true,
-        // Where there is no old one, as in a slot that was added, nobody is relieved.
+        // A slot without an old task, such as a newly added slot, replaces no task.
         SlotPhase::InProgress => {
-            // One that was lost with its node, or drained, has begun nothing.
+            // A new task that was stopped by a node failure or drain has not started the slot's update.
             let starts = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
             !slot.old.is_empty() && slot.created.iter().any(starts)
         }
@@ -139,7 +141,7 @@ impl<'s> Update<'s> {
         }
     }
 
-    /// Returns the task, if there is one, that has to stay until another one takes requests.
+    /// Advances the update. Returns the name of the last serving task if it blocks progress.
     fn advance(&self, pass: &mut Pass<'_>, wake: &mut Wake) -> Option<String> {
         let started_index = self.service.update_status.as_ref().map_or(0, |s| s.started_index);
         let slots = slot_updates(pass, self.service, started_index);
@@ -162,7 +164,8 @@ impl<'s> Update<'s> {
         let last_serving = self.supersede_all(pass, slots.iter().zip(&phases), remaining);
         let (abandoned, mut dirty): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
             slots.iter().filter(|s| s.is_dirty).partition(|s| s.is_abandoned());
-        // Those that failed keep nobody waiting. Then, what does not run serves nobody: it goes first.
+        // Update slots with earlier failures last, so that they do not block the rest. Among equals, update non-running
+        // slots first.
         let failures = |s: &SlotUpdate| s.created.iter().filter(|t| self_terminated(t)).count();
         let is_running = |s: &SlotUpdate| s.old.iter().any(|t| t.state() == TaskState::Running);
         dirty.sort_by_key(|s| (failures(s), is_running(s)));
@@ -181,8 +184,8 @@ impl<'s> Update<'s> {
         last_serving
     }
 
-    /// Old tasks go when the new ones of their slots run, or are there to be started if they have to wait for that; of the
-    /// latter at most `room`. Returns the old task, if there is one, that has to stay until another one takes requests.
+    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At most `remaining`
+    /// stop-first slots are stopped. Returns the name of the last serving task if it blocks progress.
     fn supersede_all<'p>(
         &self,
         pass: &mut Pass<'_>,
@@ -194,7 +197,7 @@ impl<'s> Update<'s> {
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old.is_empty()) {
             let is_running = slot.new.iter().any(|t| t.state() == TaskState::Running);
             let is_ready = |t: &Task| is_prepared(pass, t) && is_stop_first(self.service, t);
-            // Two services may change their ports with each other: each would wait for the other one's old task.
+            // Avoid a deadlock when two services swap host ports and each waits for the other's old task.
             let frees_ports = *phase == SlotPhase::Pending
                 && slot.old.iter().any(|t| self.has_obsolete_host_port(t));
             let is_due = (frees_ports || slot.new.iter().any(is_ready)) && remaining > 0;
@@ -208,7 +211,7 @@ impl<'s> Update<'s> {
         last_serving
     }
 
-    /// Whether the task has a port of its host that the service does not want any more.
+    /// Returns whether the task holds a host port that the service no longer publishes.
     fn has_obsolete_host_port(&self, task: &Task) -> bool {
         let desired = self.service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         let ports = task.endpoint.iter().flat_map(|e| &e.ports);
@@ -216,9 +219,9 @@ impl<'s> Update<'s> {
         host_ports.any(|port| !desired.iter().any(|other| conflicts_on_host(port, other)))
     }
 
-    /// How far the slot's update is.
+    /// Returns the slot's update progress.
     fn phase(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> SlotPhase {
-        // A task that was taken from the slot, perhaps with its node, says nothing about the new spec. The one after it does.
+        // Skip tasks stopped for external reasons, such as a node failure. They do not indicate whether the new spec works.
         let was_stopped = |t: &&Task| !t.should_run() && !self_terminated(t);
         let Some(first) = slot.created.iter().find(|t| !was_stopped(t)) else {
             return SlotPhase::Idle;
@@ -227,14 +230,14 @@ impl<'s> Update<'s> {
         let settled_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_at(first),
-            // Without the node that was lost there may be no place for it; the other slots do not wait for that.
+            // After a node failure, the replacement may be unschedulable. It must not block other slots.
             _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
                 return SlotPhase::Idle;
             }
             _ if !matches!(NodeCondition::for_task(pass, first), NodeCondition::Healthy) => {
                 return SlotPhase::Idle;
             }
-            // Nor do they wait for a place that there is not, as long as the old task stays.
+            // An unschedulable task does not block other slots either, as long as the old task keeps running.
             TaskState::Pending if !slot.old.is_empty() => return SlotPhase::Pending,
             _ => return SlotPhase::InProgress,
         };
@@ -243,8 +246,8 @@ impl<'s> Update<'s> {
         if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
     }
 
-    /// Makes the slot's new task. The old one stays until that one is there to be started: an image that cannot be had, or a
-    /// command that does not exist, costs nobody anything.
+    /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a missing image or
+    /// command causes no downtime.
     fn start(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wake: &mut Wake) {
         match slot.created.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry(pass, self.service, failed, TaskState::Ready, wake),
@@ -255,7 +258,7 @@ impl<'s> Update<'s> {
     }
 }
 
-/// Since when a running task runs.
+/// Returns the time at which the task entered the running state.
 fn running_since(task: &Task) -> i64 {
     task.running_since.as_ref().map_or_else(|| status_at(task), to_nanos)
 }

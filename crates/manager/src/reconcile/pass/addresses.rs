@@ -1,4 +1,4 @@
-//! Addresses in use, by network. `cache` keeps them from pass to pass; a copy shares what it does not change.
+//! Index of used addresses by network. `cache` maintains it across passes, and clones are copy-on-write.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -6,28 +6,28 @@ use std::sync::Arc;
 
 use swarm_api::{Node, Service, Task};
 
-/// The addresses of all networks that somebody has.
+/// Used addresses by network ID.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Addresses(BTreeMap<String, Arc<AddressRefs>>);
 
-/// Those of one network, each with how many refer to it.
+/// Reference counts of one network's addresses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AddressRefs {
     pub(crate) live: HashMap<u32, u32>,
-    /// Addresses of tasks that have ended and are kept as history.
+    /// Addresses of terminated tasks that are retained as history.
     pub(crate) released: HashMap<u32, u32>,
 }
 
-/// Network, address, and whether it is in use rather than remembered.
+/// Network ID, address, and whether the address is in active use.
 type AddressUse<'a> = (&'a str, &'a str, bool);
 
-/// An object with addresses in networks.
+/// An object that holds network addresses.
 pub(crate) trait AddressOwner {
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>>;
 }
 
 impl AddressOwner for Task {
-    /// The virtual addresses of its service are its own too: it keeps them when the service is removed before it has stopped.
+    /// Includes the service's virtual IPs, which remain reserved until the task stops even if the service is removed.
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let live = !self.is_terminal();
         let attached = self.networks.iter().map(|a| (&a.network_id, &a.address));
@@ -57,9 +57,9 @@ impl AddressOwner for Service {
 }
 
 impl Addresses {
-    /// Replaces the addresses of an object by its new ones.
+    /// Updates the index for a changed object.
     pub(crate) fn replace<H: AddressOwner>(&mut self, old: Option<&H>, new: Option<&H>) {
-        // Most changes are of other things.
+        // Most changes do not affect addresses.
         if let (Some(old), Some(new)) = (old, new)
             && old.addresses().eq(new.addresses())
         {
@@ -83,7 +83,7 @@ impl Addresses {
     }
 }
 
-/// One more or one less; a count of zero is forgotten.
+/// Adjusts a reference count and removes the entry when it reaches zero.
 pub(crate) fn adjust_count(set: &mut HashMap<u32, u32>, address: u32, delta: i32) {
     let count = set.entry(address).or_default();
     *count = count.saturating_add_signed(delta);

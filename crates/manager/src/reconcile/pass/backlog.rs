@@ -1,5 +1,5 @@
-//! What is still to be looked at when everything has to be: this manager begins to lead, or a node has changed. Passes take
-//! it in parts. So others write in between, and what has just changed does not wait for what has not.
+//! Backlog for full reconciliation, which is needed after a leader election or node change. Passes process it in
+//! batches, so that other writers and recent changes are not delayed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,15 +9,15 @@ use swarm_raft_store::View;
 
 use super::scope::Scope;
 
-/// So many tasks are looked at in one part, on average: a tenth of a second, which other writers do not notice.
+/// Average number of tasks per batch. Takes about 100 ms, which does not noticeably delay other writers.
 const TASKS_PER_BATCH: usize = 20_000;
 
-/// Services and nodes, those that are next at the end.
+/// Service and node IDs to reconcile, consumed from the back.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     services: Vec<String>,
     nodes: Vec<String>,
-    /// Number of parts that are left.
+    /// Number of remaining batches.
     batches: usize,
 }
 
@@ -26,11 +26,11 @@ impl Backlog {
         self.batches == 0
     }
 
-    /// Turns a scope of everything into what cannot wait, and keeps the rest. All networks are looked at at once: there are
-    /// few, and others need them.
+    /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred, because there are few
+    /// and other objects depend on them.
     pub(crate) fn defer(&mut self, scope: &mut Scope, view: &View) {
         if scope.full || scope.networks {
-            // Each may need an address more, or one less.
+            // Any node may need to gain or release an address.
             let nodes = view.all::<Node>().map(|n| n.id.as_str());
             self.nodes = requeue(nodes.collect(), &self.nodes);
             self.batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
@@ -51,7 +51,7 @@ impl Backlog {
         scope.services.extend(global.map(|service| service.id.clone()));
     }
 
-    /// Adds the next part to what a pass looks at.
+    /// Moves the next batch into `scope`.
     pub(crate) fn take_batch(&mut self, scope: &mut Scope) {
         if self.batches == 0 {
             return;
@@ -64,8 +64,8 @@ impl Backlog {
     }
 }
 
-/// All of them, in the opposite order. Those that were left from the last time stand at the end, where the next share is
-/// taken from: where nodes change all the time, nobody is to wait for ever.
+/// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This prevents starvation when
+/// nodes change continuously.
 fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
     let pending: BTreeSet<&str> = pending.iter().map(String::as_str).collect();
     let (carried_over, rest): (Vec<&str>, Vec<&str>) =
@@ -73,8 +73,8 @@ fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
     carried_over.into_iter().chain(rest).rev().map(str::to_owned).collect()
 }
 
-/// All services, also those that are gone and have tasks. Where there is too little room, the more important ones are to find
-/// it first.
+/// Returns all service IDs, including deleted services that still have tasks, in priority order so that higher-priority
+/// services get scarce resources first.
 fn service_ids(view: &View) -> Vec<&str> {
     let mut service_ids: BTreeSet<&str> = view.all::<Service>().map(|s| s.id.as_str()).collect();
     service_ids.extend(view.all::<Task>().map(|t| t.service_id.as_str()));
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn requeue_prioritizes_pending_entries() {
         let pending = ["c".to_owned(), "b".to_owned()];
-        // The last one is next.
+        // The queue is consumed from the back.
         assert_eq!(requeue(vec!["a", "b", "c", "d"], &pending), ["d", "a", "c", "b"]);
         assert_eq!(requeue(vec!["a", "b"], &[]), ["b", "a"]);
     }

@@ -1,5 +1,5 @@
-//! What passes know of the whole state, kept from one pass to the next. Following a new view costs as much as has changed, so
-//! a pass does not read a million tasks because of one. All of it follows from the view: nothing is lost with it.
+//! Indexes that persist across passes. Updating them takes time proportional to the number of changes rather than the
+//! number of tasks. All data is derived from the view and can be rebuilt.
 
 use std::cell::{Ref, RefCell};
 
@@ -9,24 +9,24 @@ use swarm_scheduler::ClusterView;
 
 use super::addresses::Addresses;
 
-/// A view, and what was made of it.
+/// A store view and the indexes derived from it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PassCache {
     view: View,
-    // Passes work in it: a copy would cost more than all they do there.
+    // Passes modify this in place, because cloning it would cost more than the pass itself.
     cluster: RefCell<ClusterView>,
     addresses: Addresses,
 }
 
 impl PassCache {
-    /// Reads all of `view`.
+    /// Builds the cache from `view`.
     pub(crate) fn new(view: &View) -> PassCache {
         let mut cache = PassCache::default();
         cache.update(view);
         cache
     }
 
-    /// Takes in all that has changed since.
+    /// Applies the changes between the cached view and `view`.
     pub(crate) fn update(&mut self, view: &View) {
         let previous = std::mem::replace(&mut self.view, view.clone());
         let cluster = self.cluster.get_mut();
@@ -40,7 +40,7 @@ impl PassCache {
                 None => old.iter().for_each(|node| cluster.remove_node(&node.id)),
             }
             if let (None, Some(node)) = (old, new) {
-                // They were of no node until now.
+                // Tasks that reference a new node were not indexed before.
                 view.tasks_of_node(&node.id).for_each(|task| cluster.put_task(task));
             }
             self.addresses.replace(old, new);
@@ -54,12 +54,12 @@ impl PassCache {
         &self.view
     }
 
-    /// Nodes and tasks as the scheduler sees them.
+    /// Returns the scheduler's view of nodes and tasks.
     pub(crate) fn cluster(&self) -> Ref<'_, ClusterView> {
         self.cluster.borrow()
     }
 
-    /// Takes that out to work in it. Whoever does gives it back as it was.
+    /// Takes the scheduler view for modification. The caller must revert its changes and call `restore_cluster`.
     pub(crate) fn take_cluster(&self) -> ClusterView {
         self.cluster.take()
     }
@@ -68,7 +68,7 @@ impl PassCache {
         self.cluster.replace(cluster);
     }
 
-    /// The addresses in use.
+    /// Returns the used addresses.
     pub(crate) fn addresses(&self) -> &Addresses {
         &self.addresses
     }

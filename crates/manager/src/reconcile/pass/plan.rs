@@ -1,4 +1,4 @@
-//! What a pass wants written, and when it wants to run again. Applied by `runner` inside the store's transaction.
+//! Result of a pass: the writes to apply and the next wake-up times. `runner` applies it within the store transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,37 +9,37 @@ use swarm_raft_store::{StoreError, Transaction, View};
 use super::Pass;
 use crate::budget::Budget;
 
-/// The changes that a pass decided.
+/// Changes computed by a reconciliation pass.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Networks to replace.
+    /// Networks to update.
     pub networks: Vec<Network>,
-    /// Nodes to replace.
+    /// Nodes to update.
     pub nodes: Vec<Node>,
-    /// Services to replace.
+    /// Services to update.
     pub services: Vec<Service>,
-    /// Tasks to make.
+    /// Tasks to create.
     pub created: Vec<Task>,
-    /// Tasks to replace.
+    /// Tasks to update.
     pub changed: Vec<Task>,
-    /// Ids of tasks to remove.
+    /// IDs of tasks to delete.
     pub removed: Vec<String>,
-    /// Ids of networks to remove.
+    /// IDs of networks to delete.
     pub released_networks: Vec<String>,
-    /// Per service looked at: when it must be looked at again though nothing changes, nanoseconds since the epoch.
+    /// Next wake-up time of each reconciled service, in nanoseconds since the epoch.
     pub wakes: BTreeMap<String, Option<i64>>,
-    /// Services looked at of which tasks wait for a node or an address.
+    /// Reconciled services with tasks that are waiting for a node or an address.
     pub waiting: BTreeSet<String>,
-    /// Services looked at that wait for a service on which they depend.
+    /// Reconciled services that are waiting for a dependency.
     pub blocked: BTreeSet<String>,
-    /// Services looked at about which nothing is to be decided until something but progress is heard of them.
+    /// Reconciled services that can ignore normal task progress.
     pub settled: BTreeSet<String>,
-    /// Services to look at in the next pass: this plan is as large as one may be.
+    /// Services deferred to the next pass because this plan is full.
     pub postponed: BTreeSet<String>,
 }
 
 impl Plan {
-    /// The plan that carries out what the pass decided.
+    /// Collects the pending changes of `pass`.
     pub(crate) fn from_pass(pass: Pass<'_>) -> Plan {
         let view = pass.view;
         let mut plan = Plan {
@@ -67,7 +67,7 @@ impl Plan {
         }
     }
 
-    /// Whether nothing is to be written.
+    /// Returns whether the plan has no writes.
     pub fn is_empty(&self) -> bool {
         self.networks.is_empty()
             && self.nodes.is_empty()
@@ -78,11 +78,11 @@ impl Plan {
             && self.released_networks.is_empty()
     }
 
-    /// Writes it, and leaves only what is to be remembered. Returns whether all of it fitted into one commit; the next pass
-    /// then finds what is left.
+    /// Moves the plan's writes into `tx`, leaving the scheduling hints. Returns whether all writes fit in one commit; if
+    /// not, the next pass recomputes the rest.
     ///
-    /// What tasks refer to is written before them, so a plan that is cut off leaves no address referred to by a task
-    /// but held by nobody; each task by itself is whole.
+    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address.
+    /// Each task is written atomically.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
         let mut budget = Budget::new();
         let mut fits = |size: usize| budget.take(size);

@@ -1,23 +1,23 @@
-//! What a pass looks at: everything, or what commits have touched since the last pass.
+//! Scope of a pass: the full state, or the objects affected by commits since the last pass.
 
 use std::collections::BTreeSet;
 
 use swarm_api::{Cluster, Network, Node, NodeDescription, Service, Task};
 use swarm_raft_store::{Action, Change, View};
 
-/// Services and nodes to look at.
+/// Services and nodes to reconcile.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Scope {
     pub(crate) full: bool,
     pub(crate) services: BTreeSet<String>,
     pub(crate) nodes: BTreeSet<String>,
-    /// Nodes that may not suit their tasks any more.
+    /// Nodes that may no longer satisfy their tasks' requirements.
     pub(crate) nodes_to_enforce: BTreeSet<String>,
-    /// Nodes because of which everything is to be looked at.
+    /// Changed nodes that triggered a full reconciliation.
     pub(crate) changed_nodes: BTreeSet<String>,
-    /// Something was freed or added: what waits may fit now.
+    /// Whether resources were freed or added, so that pending tasks should be retried.
     pub(crate) retry_waiting: bool,
-    /// A network wants its allocation.
+    /// Whether networks need allocation.
     pub(crate) networks: bool,
 }
 
@@ -35,10 +35,10 @@ impl Scope {
             self.add_task_change(change.action, task, change.old());
         } else if let Some(service) = change.object::<Service>() {
             self.services.insert(service.id.clone());
-            // Its ports and addresses may be what another one waits for.
+            // Another service may be waiting for its ports or addresses.
             self.retry_waiting |= change.action != Action::Created;
         } else if let Some(node) = change.object::<Node>() {
-            // Subnets may be free that were not.
+            // A route change may free subnets.
             let routes_changed = change.old().is_some_and(|old| routes(old) != routes(node));
             self.networks |= routes_changed;
             self.retry_waiting |= routes_changed;
@@ -46,7 +46,7 @@ impl Scope {
                 .old()
                 .is_some_and(|old: &Node| old.container_attachments != node.container_attachments)
             {
-                // It may need fewer addresses, and others may have them.
+                // The node may release addresses that pending tasks can use.
                 self.nodes.insert(node.id.clone());
                 self.retry_waiting = true;
             }
@@ -83,7 +83,7 @@ impl Scope {
         view.all::<Service>().map(|s| &s.id).chain(owners).cloned().collect()
     }
 
-    /// Nodes that may need other addresses.
+    /// Returns the nodes that may need attachment changes.
     pub(crate) fn nodes(&self, view: &View) -> BTreeSet<String> {
         if !self.full {
             return self.nodes.union(&self.nodes_to_enforce).cloned().collect();
@@ -100,13 +100,13 @@ fn routes(node: &Node) -> &[String] {
     node.description.as_ref().map_or(&[][..], |description| &description.host_routes)
 }
 
-/// The node's description without the routes of its host, and the ports of programs there.
+/// Returns the node's description without host routes and host ports.
 fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     let (host_routes, host_ports, host_udp_ports) = (Vec::new(), Vec::new(), Vec::new());
     Some(NodeDescription { host_routes, host_ports, host_udp_ports, ..node.description.clone()? })
 }
 
-/// Whether a node's change bears on any decision. What the manager itself writes to a node does not.
+/// Returns whether a node change can affect reconciliation. Fields written by the manager itself are ignored.
 fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
     let Some(old) = old else { return true };
     let state = |n: &Node| n.status.as_ref().map(|s| (s.state, s.addr.clone()));

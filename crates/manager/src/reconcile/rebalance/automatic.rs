@@ -1,6 +1,6 @@
-//! Rebalancing by itself, where the user asked for it: a few tasks at a time, and only when nothing else moves.
+//! Automatic rebalancing. If enabled, moves a few tasks at a time while no other moves are in progress.
 //!
-//! What to move is decided by `reconcile`, and the moving done there. Runs on the leader.
+//! `reconcile` selects and moves the tasks. Runs on the leader.
 
 use std::time::Duration;
 
@@ -13,23 +13,22 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::reconcile::{plan_relocations, relocate};
 
-/// How often the nodes are compared.
+/// Interval between balance checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// Few tasks move at a time, so few clients lose their connections. Nodes that differ by fewer tasks than the slack are left
-/// alone: they would differ the other way round soon.
+/// Moving few tasks at a time limits dropped connections. Differences below the slack are ignored to prevent oscillation.
 const LIMITS: Limits = Limits { moves: 2, slack: 4 };
-/// A node that came or went more recently may do so again.
+/// Minimum time since a node's last state change. A node that changed more recently may be flapping.
 const NODE_STABILITY_PERIOD: Duration = Duration::from_secs(60);
 
-/// Works until cancelled, or until the store refuses for good.
+/// Runs until canceled or until a store error indicates loss of leadership.
 pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Result<(), StoreError> {
     while cancel.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
         match step(&store, &clock).await {
             Err(error) if error.is_leadership_lost() => return Err(error),
-            Err(error) => tracing::info!(%error, "could not rebalance tasks yet"),
+            Err(error) => tracing::info!(%error, "failed to rebalance tasks"),
             Ok(0) => {}
             Ok(count) => {
-                tracing::info!(count, "moved tasks to other nodes: the nodes were loaded unequally")
+                tracing::info!(count, "rebalanced tasks across nodes")
             }
         }
     }
@@ -42,12 +41,12 @@ async fn step(store: &Store, clock: &Clock) -> Result<usize, StoreError> {
         return Ok(0);
     }
     let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, LIMITS));
-    let join_error = |error| StoreError::Rejected(format!("comparing the nodes failed: {error}"));
+    let join_error = |error| StoreError::Rejected(format!("failed to plan rebalancing: {error}"));
     let moves = moves.await.map_err(join_error)?;
     if moves.is_empty() { Ok(0) } else { store.transact(now, |tx| relocate(tx, &moves)).await }
 }
 
-/// Whether it is asked for, all nodes have been as they are for a while, and no task is on its way.
+/// Returns whether rebalancing is enabled, all nodes are stable and no task is being moved.
 fn is_due(view: &View, now: i64) -> bool {
     let enabled = view.cluster().and_then(|c| c.spec.as_ref()).is_some_and(|s| s.auto_rebalance);
     let is_stable = |node: &Node| {
@@ -84,12 +83,12 @@ mod tests {
             move || UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed) as u64);
         let clock = Clock::new(now);
         time.fetch_add(nanos(NODE_STABILITY_PERIOD), Ordering::Relaxed);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "nobody has asked for it");
+        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "rebalancing is disabled");
         world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().auto_rebalance = true);
         time.fetch_sub(1, Ordering::Relaxed);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "the node has just come");
+        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "node is not stable yet");
         time.fetch_add(1, Ordering::Relaxed);
         assert_eq!(step(&world.store, &clock).await.unwrap(), LIMITS.moves);
-        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "those are on their way");
+        assert_eq!(step(&world.store, &clock).await.unwrap(), 0, "previous moves are in progress");
     }
 }

@@ -1,5 +1,5 @@
-//! Tasks that take their turn: each has its node, and is prepared there, while the task before it in its slot still runs. Which
-//! that is, is found out here; `scheduler` then sees what it occupies, and what is free without it.
+//! Predecessor lookup for replacement tasks. A replacement is scheduled and prepared while the previous task in its slot
+//! is still running. The `scheduler` uses the predecessor to determine which resources become available when it stops.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::node_condition::NodeCondition;
 use crate::reconcile::slot::{Slot, update_order};
 
-/// Writes to the group's tasks which ones they are to take over from.
+/// Sets the predecessor of each replacement task in the group.
 pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut Group<'d>) {
     let is_replacement =
         |id: &str| pass.task(id).is_some_and(|t| t.desired_state() == TaskState::Ready);
@@ -32,14 +32,15 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut Group<'d>) {
     }
 }
 
-/// It is where it is to be, until another one takes over.
+/// Returns whether the task is active on a healthy node.
 fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run()
         && task.is_on_node()
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
-/// Has the task before this one stop if that has the last address, so that this one gets it. Returns what it waits for.
+/// Stops the task's predecessor if it holds an address in an exhausted network, so that the task can use that address.
+/// Returns the task's pending message.
 pub(crate) fn reclaim_address(
     pass: &mut Pass<'_>,
     pools: &mut Option<Pools>,
@@ -58,7 +59,7 @@ pub(crate) fn reclaim_address(
     let Some(predecessor) = predecessor else { return reason };
     pass.raise_desired_state(&predecessor, TaskState::Shutdown);
     pass.edit_task(&task.id, |t| {
-        "no address is free for both".clone_into(&mut t.stop_first_reason)
+        "no free address for both tasks".clone_into(&mut t.stop_first_reason)
     });
-    format!("waits for the address of the task before it: {reason}")
+    format!("waiting for the previous task's address: {reason}")
 }

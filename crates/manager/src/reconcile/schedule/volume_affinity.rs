@@ -1,5 +1,5 @@
-//! Tasks that write to volumes go back to the node where the last task of their slot was, if it takes them: the volumes are
-//! there, and any other node would give them empty ones. Where they go otherwise, `scheduler` says.
+//! Volume affinity. A task that writes to named volumes prefers the node of its slot's previous task, because any other
+//! node would provide empty volumes. If that node is ineligible, the `scheduler` selects another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +10,21 @@ use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::node_condition::{NodeCondition, stop_deadline};
 use crate::reconcile::slot::{Slot, mounts};
 
-/// A task that crashed so often in a row tries another node: this one may be what ails it.
+/// Number of consecutive failures after which affinity is ignored, because the node itself may be the cause.
 const MAX_AFFINITY_FAILURES: u32 = 5;
-/// Why a task does not go elsewhere yet.
-const WAITING_MESSAGE: &str = "waits for the task before it to stop: the volumes are on its node";
+/// Status of a task that is waiting for its preferred node.
+const WAITING_MESSAGE: &str = "waiting for the previous task to stop: the volumes are on its node";
 
-/// Where a task is to return to.
+/// A task's preferred node.
 struct Affinity<'d> {
     node_id: &'d str,
-    /// The task before it is stopping there: what is taken now may be free soon.
+    /// Whether the previous task is stopping on the node, which will soon free its resources.
     is_releasing: bool,
-    /// The predecessor that the candidate has.
+    /// The candidate's predecessor.
     predecessor: Option<Predecessor<'d>>,
 }
 
-/// Decides about those that go home, now or soon, and takes them out of their groups.
+/// Schedules tasks on their preferred node, or holds them until it is free, and removes them from `groups`.
 pub(crate) fn schedule_with_affinity(
     pass: &Pass<'_>,
     cluster: &mut ClusterView,
@@ -49,7 +49,7 @@ pub(crate) fn schedule_with_affinity(
     if pinned.is_empty() {
         return Vec::new();
     }
-    // Nobody is displaced for it: there may be room elsewhere.
+    // Disable preemption, because another node may have capacity.
     let priorities = cluster.priorities.take();
     let mut decisions = schedule(cluster, &pinned, pass.now);
     cluster.priorities = priorities;
@@ -72,7 +72,7 @@ pub(crate) fn schedule_with_affinity(
     decisions
 }
 
-/// The homes of those tasks of the group that have one.
+/// Returns the preferred nodes of the group's tasks, by task ID.
 fn find_affinities<'d>(pass: &'d Pass<'_>, group: &Group<'d>) -> BTreeMap<&'d str, Affinity<'d>> {
     if !has_writable_volumes(group.spec) {
         return BTreeMap::new();
@@ -100,14 +100,14 @@ fn find_affinities<'d>(pass: &'d Pass<'_>, group: &Group<'d>) -> BTreeMap<&'d st
     group.tasks.iter().filter_map(affinity).collect()
 }
 
-/// Whether a task leaves something for the next one of its slot.
+/// Returns whether the spec mounts a writable named volume.
 pub(crate) fn has_writable_volumes(spec: &TaskSpec) -> bool {
     let is_writable_volume =
         |m: &Mount| m.r#type() == mount::Type::Volume && !m.source.is_empty() && !m.read_only;
     mounts(spec).iter().any(is_writable_volume)
 }
 
-/// Its volumes were made.
+/// Returns whether the task progressed far enough to create its volumes.
 fn was_prepared(task: &Task) -> bool {
     !task.node_id.is_empty()
         && task.state() >= TaskState::Ready

@@ -1,4 +1,4 @@
-//! Making tasks: new ones from the service's template, replacements in a slot that another task held.
+//! Task creation: new tasks from the service's template and replacements for existing tasks.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,13 @@ use super::{Slot, status_at, target_state};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::pass::wake::Wake;
 
-/// A task of the service for this slot, to go as far as the service's tasks do, or to be READY if it `waits` for another
-/// task of the slot.
+/// Creates a task in `slot`. If `delayed`, its desired state is `Ready`, so that it waits for the slot's previous task.
 pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, delayed: bool) {
     let desired = if delayed { TaskState::Ready } else { target_state(service) };
     create_with_state(pass, service, slot, desired);
 }
 
-/// The slot, and whether a new task in it has to wait: one of its tasks is to stop and may still run.
+/// Pairs `slot` with whether a new task must wait because a stopping task may still be running.
 pub(crate) fn with_delay_flag(
     pass: &Pass<'_>,
     by_slot: &BTreeMap<Slot, Vec<&Task>>,
@@ -33,7 +32,7 @@ pub(crate) fn with_delay_flag(
     (slot, delayed)
 }
 
-/// A task of the service for this slot with the given desired state.
+/// Creates a task in `slot` with the given desired state and returns its ID.
 pub(crate) fn create_with_state(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -67,8 +66,7 @@ pub(crate) fn create_with_state(
     Some(id)
 }
 
-/// Another attempt after a task that failed while the one before it went on, once the delay of its restart policy is over. That
-/// one stays meanwhile.
+/// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running in the meantime.
 pub(crate) fn retry(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -84,14 +82,14 @@ pub(crate) fn retry(
     }
 }
 
-/// Whose users a task of this spec gets that is made now: what the cluster's settings say later is for later ones.
+/// Resolves the user namespace mode for a new task. Later changes to the cluster default affect only later tasks.
 fn userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
 }
 
-/// The access to Docker's API for a task of this spec that is made now. It holds whatever the task mounts: a socket has more
-/// paths than one can know.
+/// Resolves the Docker API access for a new task. It applies regardless of the task's mounts, because the socket can be
+/// reached through arbitrary paths.
 fn docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
     let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
@@ -99,8 +97,8 @@ fn docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
     docker_socket::resolve(requested, default)
 }
 
-/// A task in the place of `old`, not to run before `start_after`. It has the service's present spec if `old` had, and
-/// otherwise that of `old`: only an update moves a slot to a new spec, at the update's own pace.
+/// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated, the replacement
+/// keeps its spec, because only a rolling update moves a slot to a new spec.
 pub(crate) fn replace(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -120,7 +118,7 @@ pub(crate) fn replace(
         if !up_to_date {
             task.spec.clone_from(&old.spec);
             task.spec_version = old.spec_version;
-            // The restriction belongs to the image, which may differ from that of the current spec.
+            // Image access restrictions follow the image, which may differ from the current spec's image.
             task.image_access = old.image_access;
             let (userns, docker_socket) = inherited.unwrap_or_default();
             task.set_userns(userns);

@@ -1,4 +1,5 @@
-//! What a task's node means for it, and until when a task that has to go may still run. Another task of its slot waits for that.
+//! Effect of node state on a task, and the deadline until which a stopping task may still be running. Its replacement
+//! waits for that deadline.
 
 use std::time::Duration;
 
@@ -9,18 +10,18 @@ use super::status_at;
 use crate::dispatch::lease;
 use crate::reconcile::pass::Pass;
 
-/// How long beyond its grace period a task may take to stop before its replacement runs nevertheless: a container that
-/// the kernel does not let go must not hold its slot for ever.
+/// Time beyond the stop grace period after which a replacement starts anyway, so that an unkillable container cannot
+/// block its slot indefinitely.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 
-/// The state of a node, as far as it matters to one of its tasks.
+/// State of a node from the perspective of one of its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeCondition {
-    /// The task may stay. That also holds for a task that has no node yet.
+    /// The task can remain on the node, or has no node yet.
     Healthy,
-    /// The task has to leave the node, which goes on running it until then.
+    /// The task must move to another node and keeps running until then.
     Draining,
-    /// Nothing is heard of the node.
+    /// The node is unreachable.
     Down,
     /// The node was removed from the cluster.
     Removed,
@@ -35,25 +36,25 @@ impl NodeCondition {
             None => NodeCondition::Removed,
             Some(node) if node.is_down() => NodeCondition::Down,
             Some(node) if node.availability() == NodeAvailability::Drain => NodeCondition::Draining,
-            // The node is fine, but the task is to move off it.
+            // The node is healthy, but the task is being evicted.
             Some(_) if !task.eviction_reason.is_empty() => NodeCondition::Draining,
             Some(_) => NodeCondition::Healthy,
         }
     }
 }
 
-/// Whether the task's node was removed or is not heard of.
+/// Returns whether the task's node is down or removed.
 pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
     matches!(NodeCondition::for_task(pass, task), NodeCondition::Down | NodeCondition::Removed)
 }
 
-/// Whether the task may still run somewhere. A singleton may also run on a node that is not heard of, until its lease ends.
+/// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
 pub(crate) fn may_run(pass: &Pass<'_>, task: &Task) -> bool {
     task.is_on_node() && !is_node_lost(pass, task)
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
 }
 
-/// When the lease of a singleton ends whose node is not heard of, nanoseconds since the epoch.
+/// Returns the lease expiry of a singleton on an unreachable node, in nanoseconds since the epoch.
 pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
     if !lease::is_singleton(task) || task.node_id.is_empty() {
         return None;
@@ -71,7 +72,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
     Some(last_contact.saturating_add(nanos(lease::DURATION + lease::SKEW)))
 }
 
-/// When another task of its slot may run although `old`, which was told to stop, has not been reported as ended.
+/// Returns the time at which a replacement can start even though the stopping task `old` has not reported termination.
 pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> i64 {
     match lease_expiry(pass, old) {
         Some(end) => end,
@@ -80,7 +81,7 @@ pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> i64 {
     }
 }
 
-/// How long a task may take to stop, nanoseconds.
+/// Returns the maximum time to wait for the task to stop, in nanoseconds.
 pub(crate) fn stop_timeout(task: &Task) -> i64 {
     let configured = task.container().and_then(|container| container.stop_grace_period.as_ref());
     let grace = or_default(configured, defaults::STOP_GRACE_PERIOD);

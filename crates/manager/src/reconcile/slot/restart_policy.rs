@@ -1,5 +1,4 @@
-//! Restart policies: whether a task that ended gets a successor in its slot, and how soon. A task that crashes again and again
-//! is restarted ever more slowly.
+//! Restart policy evaluation: whether and when a terminated task is replaced. Repeated failures back off exponentially.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -11,24 +10,24 @@ use super::node_condition::NodeCondition;
 use super::{exited_unexpectedly, self_terminated, status_at};
 use crate::reconcile::pass::Pass;
 
-/// So many restarts in a row have the configured delay whatever the policy is.
+/// Minimum number of consecutive restarts that use the configured delay without backoff.
 const MIN_RESTARTS_BEFORE_BACKOFF: u32 = 2;
-/// The delay doubles with each further crash in a row, up to this many times.
+/// Maximum number of times the delay is doubled.
 const MAX_DOUBLINGS: u32 = 6;
-/// Longest delay that doubling leads to; a longer one that was configured stays.
+/// Upper limit for backoff. A longer configured delay is used unchanged.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// A doubled delay is longer by at most one part in this many.
+/// Jitter extends a backoff delay by at most `1 / JITTER_DIVISOR`.
 const JITTER_DIVISOR: u32 = 4;
-/// Number of different lengths that the jitter has.
+/// Number of distinct jitter values.
 const JITTER_STEPS: u64 = 256;
-/// A task that ran for this long did not crash.
+/// Minimum run time that resets the consecutive failure count.
 const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
 
 fn policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
-/// Whether the end of `task` calls for another one in its slot, whose tasks are `slot`.
+/// Returns whether `task` should be replaced after terminating. `slot` contains all tasks of its slot.
 pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot: &[T]) -> bool {
     let policy = policy(task);
     match policy.condition() {
@@ -51,7 +50,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot: &[T]) -> bool {
     (slot.iter().map(Borrow::borrow).filter(in_window).count() as u64) < policy.max_attempts
 }
 
-/// Whether a slot with these tasks needs no new one: it has a task that is to run, or its last one ended for good.
+/// Returns whether the slot needs no new task, because it has an active task or its last task must not be restarted.
 pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
     if tasks.iter().any(|t| t.should_run()) {
         return true;
@@ -61,25 +60,25 @@ pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
     !should_restart(last, tasks)
 }
 
-/// What a task inherits from the one before it in its slot.
+/// Counters that a task inherits from its predecessor.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RestartCounts {
-    /// Ends of tasks with the same spec.
+    /// Number of restarts with the same spec.
     pub(crate) restarts: u32,
-    /// Crashes in a row.
+    /// Number of consecutive failures.
     pub(crate) crashes: u32,
 }
 
 impl RestartCounts {
-    /// The counts of a task that takes the place of `old`.
+    /// Returns the counters for the replacement of `old`.
     pub(crate) fn after(pass: &Pass<'_>, old: &Task) -> RestartCounts {
         if !self_terminated(old) {
-            // A task that never ran says nothing new about crashes.
+            // A task that never ran does not reset the failure count.
             let crashes =
                 if old.state() < TaskState::Running { old.consecutive_failures } else { 0 };
             return RestartCounts { restarts: old.restart_count, crashes };
         }
-        // One that never ran failed while it was prepared: that began no earlier than it was due.
+        // A task that never ran failed during preparation, so measure from its scheduled start.
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
         let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
         let run_time = status_at(old).saturating_sub(started_at);
@@ -96,17 +95,17 @@ fn base_delay(task: &Task) -> Duration {
     or_default(policy(task).delay.as_ref(), defaults::RESTART_DELAY)
 }
 
-/// How many restarts in a row have the configured delay. If those that a window counts came more slowly, the first ones would
-/// have left the window before the last ones come, and the limit would never be reached.
+/// Returns the number of consecutive restarts without backoff. With a restart window, backoff must not apply before
+/// `max_attempts`; otherwise early attempts would leave the window and the limit would never be reached.
 fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
     let has_window = policy.window.as_ref().is_some_and(|window| !to_std(window).is_zero());
     let attempts = if has_window { policy.max_attempts } else { 0 };
     u32::try_from(attempts).unwrap_or(u32::MAX).max(MIN_RESTARTS_BEFORE_BACKOFF)
 }
 
-/// Pause before `task` is replaced, nanoseconds. It is 0 if the managers ended the task, otherwise the policy's delay, doubled
-/// for each crash in a row before it. Doubled delays differ a little from task to task, so that tasks that failed together do
-/// not return together.
+/// Returns the delay before `task` is replaced, in nanoseconds. The delay is 0 if the manager stopped the task.
+/// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks that failed together
+/// do not restart together.
 pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
         return 0;
@@ -119,7 +118,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     if doubled == base {
         return nanos(base);
     }
-    // The remainder is below 256.
+    // The remainder is less than 256.
     let jitter = (id::stable_hash(&task.id) % JITTER_STEPS) as u32;
     nanos(doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR))
 }

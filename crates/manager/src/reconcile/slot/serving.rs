@@ -1,5 +1,6 @@
-//! Who takes requests of a service: an update or a drain does not stop the last one while another is on its way. It waits
-//! for nobody who may never come, so nothing is held up for good. Decides nothing about which task to stop.
+//! Availability guard for updates and drains: the last task that serves requests is not stopped while another task is
+//! starting. Tasks that may never start are ignored, so the guard cannot block indefinitely. The caller selects which
+//! tasks to stop.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +10,26 @@ use super::node_condition::is_node_lost;
 use super::{Slot, replicas, slots};
 use crate::reconcile::pass::Pass;
 
-/// A task that crashed so often in a row is not waited for: it may never run.
+/// Number of consecutive failures after which a task is no longer expected to start.
 const MAX_STARTUP_FAILURES: u32 = 3;
 
-/// A slot as the clients of its service see it.
+/// Availability of a slot to the service's clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SlotAvailability {
-    /// No task takes requests, and none is about to.
+    /// No task is serving or starting.
     Vacant,
-    /// A task that will take requests soon.
+    /// A task is starting.
     Starting,
-    /// A task that takes requests.
+    /// A task is serving requests.
     Serving,
 }
 
-/// All slots of a service, kept up to date by the steps of a pass that stop tasks.
+/// Availability of a service's slots, updated as a pass stops tasks.
 pub(crate) struct AvailabilityGuard {
     slots: BTreeMap<Slot, SlotAvailability>,
     serving: usize,
     starting: usize,
-    /// The service asks for all of its tasks to be replaced at the same time.
+    /// Whether the service's parallelism replaces all tasks simultaneously.
     replace_all: bool,
 }
 
@@ -56,7 +57,7 @@ impl AvailabilityGuard {
         }
     }
 
-    /// Whether the slot's task may stop before another one runs in its place. If so, it counts as stopped from now on.
+    /// Returns whether the slot's task can stop before its replacement is running, and if so records it as stopped.
     pub(crate) fn release(&mut self, slot: &Slot) -> bool {
         let availability = self.slots.get(slot).copied().unwrap_or(SlotAvailability::Vacant);
         if availability != SlotAvailability::Serving {
@@ -77,12 +78,12 @@ fn slot_availability(pass: &Pass<'_>, tasks: &[&Task]) -> SlotAvailability {
     active.map(|t| task_availability(pass, t)).max().unwrap_or(SlotAvailability::Vacant)
 }
 
-/// The standing of a slot by its wanted task.
+/// Returns the availability provided by an active task.
 pub(crate) fn task_availability(pass: &Pass<'_>, task: &Task) -> SlotAvailability {
     let reachable = !is_node_lost(pass, task);
     match task.state() {
         TaskState::Running if reachable => SlotAvailability::Serving,
-        // It has been looked for, and there is no place for it.
+        // The scheduler found no suitable node.
         TaskState::Pending if task.node_id.is_empty() => SlotAvailability::Vacant,
         _ if reachable && task.consecutive_failures < MAX_STARTUP_FAILURES => {
             SlotAvailability::Starting
@@ -100,7 +101,7 @@ mod tests {
         Slot { run: 0, number, node_id: String::new() }
     }
 
-    /// How many of the slots may be stopped at once, in their order.
+    /// Releases each slot in order and returns the results.
     fn released(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
         let numbered = (1..).map(slot).zip(slots.iter().copied());
         let mut guard = AvailabilityGuard::new(numbered.collect(), replace_all);

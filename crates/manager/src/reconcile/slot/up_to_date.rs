@@ -1,4 +1,4 @@
-//! Whether a task is as its service wants tasks to be now.
+//! Checks whether a task matches its service's current spec.
 
 use swarm_api::constraint::Constraint;
 use swarm_api::{Node, Placement, PortConfig, Service, Task, TaskSpec};
@@ -6,8 +6,8 @@ use swarm_api::{Node, Placement, PortConfig, Service, Task, TaskSpec};
 use super::ingress;
 use crate::reconcile::pass::Pass;
 
-/// Nothing about the task would be different if it were made now. Replicas, service labels and update settings are not
-/// about the task; new constraints that its node meets change nothing either.
+/// Returns whether recreating the task would have no effect. Replica counts, service labels and update settings are
+/// ignored, as are constraint changes that the task's node satisfies.
 pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let Some(current) = service.task_spec() else { return true };
     endpoint_matches(pass, service, task)
@@ -31,14 +31,14 @@ fn only_constraints_differ(old: &TaskSpec, current: &TaskSpec) -> bool {
     without_constraints(old) == without_constraints(current)
 }
 
-/// Whether the node satisfies all constraints of the spec; one that cannot be read is met by no node.
+/// Returns whether the node satisfies all constraints in `spec`. An invalid constraint matches no node.
 pub(crate) fn meets_constraints(node: &Node, spec: &TaskSpec) -> bool {
     let constraints = spec.placement.as_ref().map_or(&[][..], |p| &p.constraints);
     constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|c| c.matches(node)))
 }
 
-/// Host-mode ports are bound by the container, ports with the PROXY protocol are what it expects, and ingress ports need an
-/// address in the ingress network; all other changes of an endpoint happen outside of the task.
+/// Compares the endpoint settings that affect the task: host-mode ports, PROXY protocol ports and the ingress network
+/// attachment. Other endpoint changes do not require a new task.
 fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     if !task.is_on_node() {
         return true;

@@ -1,4 +1,4 @@
-//! Subnets, addresses and ports.
+//! Tests for subnet, address and port allocation.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn subnet(spec: &mut NetworkSpec, subnet: &str) {
     spec.ipam.push(IpamConfig { subnet: subnet.into(), ..Default::default() });
 }
 
-/// All addresses that objects refer to, live or remembered, save those of tasks that have ended.
+/// Returns the addresses of all services, nodes and non-terminal tasks.
 fn addresses(world: &World) -> Vec<(String, String)> {
     let view = world.store.view();
     let vips = view.all::<Service>().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
@@ -115,7 +115,7 @@ fn releases_unused_addresses() {
     assert_eq!(addresses(&world).len(), 2 + 1 + 1 + 1);
     world.remove::<Service>("web");
     world.converge();
-    assert_eq!(addresses(&world).len(), 2, "the nodes' own in the ingress network");
+    assert_eq!(addresses(&world).len(), 2, "only the nodes' ingress addresses should remain");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
     let old = get_network(&world, "app");
     world.remove::<Service>("next");
     world.edit::<Network>("app", |network| network.pending_delete = true);
-    // Its name is free.
+    // The name can be reused immediately.
     let spec = NetworkSpec { annotations: annotations("app"), ..Default::default() };
     world.create(Network { id: "new".into(), spec: Some(spec), ..Default::default() });
     world.run_passes();
@@ -145,7 +145,10 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
             && view.get_including_deleted::<Network>("app").is_some()
     );
     let node = view.get::<Node>("a").unwrap();
-    assert!(node.attachments.iter().any(|a| a.network_id == "app"), "it is still in there");
+    assert!(
+        node.attachments.iter().any(|a| a.network_id == "app"),
+        "node should still be attached"
+    );
     world.converge();
     assert!(world.store.view().get_including_deleted::<Network>("app").is_none());
 }
@@ -162,7 +165,7 @@ fn exhausted_network_is_reported_on_pending_tasks() {
     let message = waiting[0].status.clone().unwrap().message;
     assert_eq!(
         message,
-        "no address is free in network tiny (192.168.9.0/29, 6 of 6 in use): grow it with \
+        "no free address in network tiny (192.168.9.0/29, 6 of 6 in use): expand it with \
          'swarmctl network update --add-subnet CIDR tiny', or remove services or tasks from it"
     );
     assert!(waiting.iter().all(|t| t.node_id.is_empty()));
@@ -185,8 +188,8 @@ fn exhausted_pool_is_reported_on_pending_tasks() {
     let message = world.tasks("web")[0].status.clone().unwrap().message;
     assert_eq!(
         message,
-        "no subnet is free for network app (pool 10.9.0.0/24, /24 each): remove networks that are \
-         not used or create it with --subnet"
+        "no free subnet for network app (pool 10.9.0.0/24, /24 each): remove unused networks or \
+         create it with --subnet"
     );
 }
 
@@ -263,7 +266,7 @@ fn macvlan_skips_host_addresses_and_virtual_ips() {
     assert_eq!(get_network(&world, "lan").vni, 0);
     let attachments = world.get_node("a").attachments;
     let lan = attachments.iter().find(|a| a.network_id == "lan").unwrap();
-    assert_eq!(lan.address, "", "the node hears of the network and has no address there");
+    assert_eq!(lan.address, "", "node should be attached without an address");
 }
 
 #[test]
@@ -271,12 +274,12 @@ fn conflicting_published_port_is_not_allocated_twice() {
     let mut world = World::new(&["n1"]);
     world.service("old", 1, |spec| publish(spec, 80, 8080));
     world.converge();
-    // `control` refuses this, so the test writes it to the store.
+    // `control` would reject this, so write it directly to the store.
     world.service("new", 1, |spec| publish(spec, 80, 8080));
     world.converge();
     assert_eq!((world.running("old"), world.running("new")), (1, 0));
     let waiting = world.tasks("new").remove(0).status.unwrap().message;
-    assert!(waiting.contains("port 8080 is published by service old already"), "{waiting}");
+    assert!(waiting.contains("port 8080 is already published by service old"), "{waiting}");
     world.remove::<Service>("old");
     world.converge();
     assert_eq!(world.running("new"), 1);
@@ -324,7 +327,7 @@ fn subnets_avoid_host_routes() {
     world.run_passes();
     let subnets = ["ingress", "one", "two"].map(|id| get_network(&world, id).subnet);
     assert_eq!(subnets, ["10.0.2.0/24", "10.0.4.0/24", "10.0.5.0/24"]);
-    // A route that comes later moves nobody.
+    // A route added later does not affect existing subnets.
     set_host_routes(&world, "a", &["10.0.4.0/24"]);
     world.run_passes();
     assert_eq!(get_network(&world, "one").subnet, "10.0.4.0/24");
@@ -422,7 +425,7 @@ fn failed_expansion_is_reported_on_pending_tasks() {
     let waiting = world.tasks("web").into_iter().find(|t| t.state() == TaskState::Pending).unwrap();
     let message = waiting.status.unwrap().message;
     assert!(
-        message.contains("6 of 6 in use), and no subnet is free for it to grow: "),
+        message.contains("6 of 6 in use), and no free subnet is available for expansion: "),
         "{message}"
     );
 }
@@ -471,7 +474,7 @@ fn ipv6_networks_get_subnets_from_cluster_pool() {
         (explicit.subnet6.as_str(), explicit.gateway6.as_str()),
         ("fd00:7::/64", "fd00:7::1")
     );
-    assert!(!explicit.subnet.is_empty(), "the IPv4 one comes from the pool");
+    assert!(!explicit.subnet.is_empty(), "IPv4 subnet should be allocated from the pool");
     assert_eq!(ipv6_subnet("four"), None);
     world.edit::<Cluster>("cluster", |c| c.default_addr_pool = vec!["2001:db8:7::/56".into()]);
     world.network("pooled", |s| s.ipv6 = true);
@@ -499,7 +502,7 @@ fn usage_projection_matches_actual_allocation() {
     world.converge();
     let usage = crate::reconcile::usage(&world.store.view(), None);
     let app = usage.networks.iter().find(|n| n.name == "app").unwrap();
-    assert_eq!(app.free, 0, "as much as was said");
+    assert_eq!(app.free, 0, "usage should match the projection");
 }
 
 fn replicas(replicas: u64) -> swarm_api::service_spec::Mode {

@@ -1,4 +1,4 @@
-//! Services that wait for others at their first start and before an update.
+//! Tests for service dependencies on initial start and update.
 
 use swarm_api::{Dependency, DependencyCondition, ReplicatedJobMode};
 
@@ -23,7 +23,7 @@ fn tasks_wait_for_dependency_and_report_reason() {
     let mut world = World::new(&["a"]);
     world.service("web", 2, depends_on("db", DependencyCondition::ServiceHealthy));
     world.converge();
-    assert_eq!(reason(&world, "web"), "waiting for service db to be made");
+    assert_eq!(reason(&world, "web"), "waiting for service db to be created");
     world.service("db", 1, |_| {});
     world.run_passes();
     assert_eq!(reason(&world, "web"), "waiting for db to be healthy");

@@ -1,4 +1,4 @@
-//! Services with one task per node.
+//! Tests for global services.
 
 use super::*;
 

@@ -1,5 +1,4 @@
-//! Tasks that take over from one another: the next one is there to be started before the old one stops, whatever both of them
-//! need.
+//! Tests for task handover: the replacement is prepared before the old task stops, even if both need the same resources.
 
 use proptest::prelude::*;
 use swarm_api::{FailureAction, IpamConfig, ResourceRequirements, Resources, UpdateOrder};
@@ -23,19 +22,19 @@ fn set_memory(world: &World, memory_bytes: i64) {
     }
 }
 
-/// Whatever one task occupies: without room for one more, the old one stops first, and everybody can read why.
+/// If any resource prevents two tasks from overlapping, the old task stops first and the status includes the reason.
 #[test]
 fn start_first_falls_back_to_stop_first_without_capacity() {
     type Case = (&'static str, fn(&mut ServiceSpec), &'static str);
     let cases: [Case; 5] = [
         (
-            "most per node",
+            "max replicas",
             |s| template(s).placement.get_or_insert_default().max_replicas = 1,
             "max replicas per node limit exceed on 2 nodes",
         ),
         ("memory", |s| reserve_memory(s, 600), "insufficient resources on 2 nodes"),
         (
-            "port of the host",
+            "host port",
             |s| {
                 publish(s, 80, 8080);
                 s.endpoint.as_mut().unwrap().ports[0].mode = 1;
@@ -43,7 +42,7 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
             "host-mode port already in use on 2 nodes",
         ),
         (
-            "one node, and most per node",
+            "constraint and max replicas",
             |s| {
                 let placement = template(s).placement.get_or_insert_default();
                 placement.constraints = vec!["node.id!=x".into()];
@@ -79,13 +78,13 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
             world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
         }
         assert_eq!(images(&world), ["app:2"; 2], "{case}");
-        assert_eq!(min_running, 1, "{case}: one after the other");
+        assert_eq!(min_running, 1, "{case}: tasks should be replaced one at a time");
         let status = world.get_service("web").update_status.unwrap();
         assert_eq!(status.message, format!("update completed (stop-first: {reason})"), "{case}");
     }
 }
 
-/// Nothing that can go wrong before a task starts takes down what runs.
+/// A failure before the new task starts must not affect the running task.
 #[test]
 fn old_task_stops_only_after_replacement_is_ready() {
     type Case = (&'static str, fn(&mut ServiceSpec));
@@ -156,7 +155,7 @@ fn unschedulable_slot_keeps_old_task_without_blocking() {
     world.advance(60);
     assert_eq!(images(&world).iter().filter(|i| *i == "app:1").count(), 1);
     assert_eq!(world.running("web"), 2);
-    assert_eq!(world.update_state("web"), UpdateState::Updating, "it waits for a node");
+    assert_eq!(world.update_state("web"), UpdateState::Updating, "update should wait for a node");
     world.node("c");
     world.update("web", |s| template(s).placement = None);
     world.advance(60);
@@ -193,7 +192,7 @@ fn replacement_reuses_address_in_full_network() {
         let subnet = "10.9.0.0/29".to_owned();
         spec.ipam = vec![IpamConfig { subnet, ..Default::default() }];
     });
-    // Gateway, node and virtual address have the other three.
+    // The gateway, node and virtual IP use the other three addresses.
     world.service("web", 3, |s| {
         on_network(s, "small");
         set_update_config(s, one_by_one());
@@ -205,7 +204,7 @@ fn replacement_reuses_address_in_full_network() {
     assert_eq!(images(&world), ["app:2"; 3]);
 }
 
-/// What agents say of tasks whose image nobody has.
+/// Rejects tasks with a missing image, as an agent would.
 fn reject_missing(world: &World) {
     let is_missing = |t: &Task| {
         let image = &t.spec.as_ref().unwrap().container.as_ref().unwrap().image;
@@ -265,7 +264,7 @@ fn pending_tasks_honor_parallelism_once_scheduled() {
         placement.constraints = vec!["node.labels.new==yes".into()];
     });
     world.advance(60);
-    assert_eq!(world.running("web"), 4, "the old ones go on");
+    assert_eq!(world.running("web"), 4, "old tasks should keep running");
     world.label("a", "new", "yes");
     let is_starting =
         |t: &&Task| t.desired_state() == TaskState::Running && t.state() < TaskState::Running;
@@ -278,7 +277,7 @@ fn pending_tasks_honor_parallelism_once_scheduled() {
     }
     assert_eq!(max_starting, 1);
     assert_eq!(world.running("web"), 4);
-    assert!(world.live("web").iter().all(|t| t.node_id == "a"), "all are new");
+    assert!(world.live("web").iter().all(|t| t.node_id == "a"), "all tasks should be replaced");
 }
 
 #[test]
@@ -293,7 +292,7 @@ fn start_first_task_is_replaced_after_node_loss() {
         world.set_image("web", "app:2");
         world.run_passes();
         let tasks = world.live("web");
-        let new = tasks.iter().find(|t| t.spec_version > 1).expect("the update has begun");
+        let new = tasks.iter().find(|t| t.spec_version > 1).expect("update should have started");
         assert_eq!(new.desired_state(), TaskState::Running);
         match event {
             "drain" => world.set_availability(&new.node_id, NodeAvailability::Drain),

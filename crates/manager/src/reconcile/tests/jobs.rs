@@ -1,4 +1,4 @@
-//! Tasks that run to their end, once or by a schedule.
+//! Tests for one-off and scheduled jobs.
 
 use swarm_api::{
     Concurrency, GlobalJobMode, JobRun, ReplicatedJobMode, RestartCondition, RunState, Schedule,
@@ -35,7 +35,7 @@ fn runs(world: &World, service: &str) -> Vec<JobRun> {
     world.get_service(service).job_status.unwrap_or_default().runs
 }
 
-/// Tasks that are on their way.
+/// Returns the job's active tasks.
 fn live(world: &World, service: &str) -> Vec<Task> {
     let mut tasks = world.tasks(service);
     tasks.retain(|t| t.desired_state() <= TaskState::Complete && !t.is_terminal());
@@ -46,7 +46,7 @@ fn states(world: &World, service: &str) -> Vec<RunState> {
     runs(world, service).iter().map(JobRun::state).collect()
 }
 
-/// As `control` changes a job.
+/// Updates a job and starts a new run, like `control`.
 fn update_job(world: &World, service: &str, image: &str) {
     world.set_image(service, image);
     let now = world.now;
@@ -154,7 +154,7 @@ fn updated_job_waits_for_old_tasks_to_stop() {
     world.converge();
     update_job(&world, "migrate", "app:2");
     world.run_passes();
-    assert_eq!(world.tasks("migrate").len(), 1, "two versions of a job never run side by side");
+    assert_eq!(world.tasks("migrate").len(), 1, "two versions of a job should never overlap");
     world.converge();
     let tasks = world.tasks("migrate");
     assert_eq!((tasks.len(), tasks[0].job_iteration), (1, 2));

@@ -1,4 +1,4 @@
-//! Tasks of nodes that stay away.
+//! Tests for tasks on nodes that remain down.
 
 use super::*;
 
@@ -18,12 +18,16 @@ fn orphans_tasks_after_one_day() {
     };
     world.set_state("a", NodeState::NodeDown);
     world.advance(DAY - 1);
-    assert_eq!(states(&world), [TaskState::Running; 2], "it may come back");
+    assert_eq!(states(&world), [TaskState::Running; 2], "tasks should not be orphaned yet");
     world.advance(1);
     assert_eq!(states(&world), [TaskState::Orphaned; 2]);
     world.set_state("a", NodeState::NodeReady);
     world.converge();
-    assert_eq!((world.running("web"), world.running("agent")), (1, 1), "others run instead");
+    assert_eq!(
+        (world.running("web"), world.running("agent")),
+        (1, 1),
+        "replacements should be running"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tasks that wait for a node, and tasks that have to leave theirs.
+//! Tests for scheduling and eviction.
 
 use swarm_api::{GenericResource, ResourceRequirements, Resources};
 
@@ -30,7 +30,7 @@ fn unschedulable_task_reports_reason_until_node_fits() {
         task.status.unwrap().message,
         "no suitable node (insufficient resources on 2 nodes)"
     );
-    assert!(world.pass().is_empty(), "the same reason is not written twice");
+    assert!(world.pass().is_empty(), "unchanged reason should not be rewritten");
     set_memory(&world, "b", 100);
     world.run_passes();
     assert_eq!(world.tasks("web")[0].node_id, "b");
@@ -60,7 +60,7 @@ fn global_task_waits_for_resources_on_its_node() {
 
 #[test]
 fn task_with_volume_returns_to_previous_node() {
-    // What happens to the first task, and whether the next one of its slot is on the same node.
+    // Each case: whether there is a volume, the event, and whether the replacement uses the same node.
     for (has_volume, event, same_node) in [
         (true, "fails", true),
         (true, "is updated", true),
@@ -71,7 +71,7 @@ fn task_with_volume_returns_to_previous_node() {
         let mut world = World::new(&["a", "b"]);
         ["a", "b"].iter().for_each(|node| set_memory(&world, node, 100));
         world.service("db", 1, |s| {
-            // There is no room for two of them.
+            // A node cannot fit two of these tasks.
             reserve(s, 60);
             if has_volume {
                 with_volume(s);
@@ -79,7 +79,7 @@ fn task_with_volume_returns_to_previous_node() {
         });
         world.converge();
         let first_node = world.live("db").remove(0).node_id;
-        // Now the other node is emptier.
+        // Make the other node the less loaded one.
         world.service("web", 3, |s| {
             template(s).placement.get_or_insert_default().constraints =
                 vec![format!("node.id=={first_node}")];
@@ -94,7 +94,7 @@ fn task_with_volume_returns_to_previous_node() {
         world.advance(60);
         let live = world.live("db");
         assert_eq!((live.len(), live[0].state()), (1, TaskState::Running), "{event}");
-        assert_eq!(live[0].node_id == first_node, same_node, "{event}, files: {has_volume}");
+        assert_eq!(live[0].node_id == first_node, same_node, "{event}, volume: {has_volume}");
     }
 }
 
@@ -133,7 +133,7 @@ fn evicts_tasks_that_violate_constraints() {
     assert_eq!(old.status.unwrap().message, "assigned node no longer meets constraints");
     world.converge();
     assert_eq!(world.live("web")[0].node_id, "b");
-    assert_eq!(world.running("web"), 1, "without a delay: it was not the task's fault");
+    assert_eq!(world.running("web"), 1, "eviction should not incur a restart delay");
 }
 
 #[test]
@@ -193,14 +193,14 @@ fn preempts_lower_priority_tasks_only_if_enabled() {
     world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().preemption = true);
     world.run_passes();
     let message = world.tasks("high")[0].status.clone().unwrap().message;
-    assert_eq!(message, "waits for tasks that are stopping on a");
+    assert_eq!(message, "waiting for tasks to stop on a");
     world.advance(60);
     assert_eq!((world.running("low"), world.running("high")), (1, 1));
     let displaced: Vec<Task> =
         world.tasks("low").into_iter().filter(|t| !t.eviction_reason.is_empty()).collect();
-    assert_eq!(displaced.len(), 1, "one was enough");
+    assert_eq!(displaced.len(), 1, "only one task should be preempted");
     assert_eq!(displaced[0].eviction_reason, "displaced by high.1, priority 5");
-    // What was displaced runs again as soon as there is room.
+    // The preempted task runs again when resources become available.
     set_memory(&world, "a", 200);
     world.advance(60);
     assert_eq!(world.running("low"), 2);

@@ -1,4 +1,4 @@
-//! Random life of a small cluster; what must hold at every moment is checked at every moment.
+//! Property tests that apply random events to a small cluster and check invariants after each event.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -26,7 +26,7 @@ pub(crate) enum Event {
     Activate(usize),
     Fail(usize),
     Image(u8),
-    /// The node has so many guests.
+    /// Sets the number of attached containers on a node.
     Attach(usize, usize),
     Pass,
     RunAgents,
@@ -77,7 +77,7 @@ pub(crate) fn apply_event(world: &mut World, event: &Event) {
     }
 }
 
-/// Gives a node so many guests in the network `app`, once that is there.
+/// Attaches `containers` containers on a node to the network `app`, if it has a subnet.
 fn set_attachments(world: &World, node: &str, containers: usize) {
     let result = world.store.transact(world.now, |tx| {
         let view = tx.view().clone();
@@ -98,7 +98,7 @@ fn set_attachments(world: &World, node: &str, containers: usize) {
     block_on(result).unwrap();
 }
 
-/// Per slot, tasks meant to run now; a slot never has two that were not made for an update that starts first.
+/// Counts the tasks with desired state `Running` in each slot. Only start-first replacement allows two.
 fn running_per_slot(world: &World) -> BTreeMap<u64, usize> {
     let mut slots = BTreeMap::new();
     for task in world.tasks("web") {
@@ -125,10 +125,10 @@ fn check_invariants(world: &World, max_per_slot: usize) {
     let count = addresses.len();
     addresses.sort();
     addresses.dedup();
-    assert_eq!(addresses.len(), count, "an address was given twice");
+    assert_eq!(addresses.len(), count, "address was allocated twice");
 }
 
-/// What is desired of a task never falls, and no ended task lives again.
+/// Checks that desired states never decrease and terminal tasks remain terminal.
 fn check_progress(world: &World, last_states: &mut BTreeMap<String, (TaskState, bool)>) {
     for task in world.tasks("web") {
         let now = (task.desired_state(), task.is_terminal());
@@ -137,7 +137,7 @@ fn check_progress(world: &World, last_states: &mut BTreeMap<String, (TaskState, 
     }
 }
 
-/// No step would do anything about a service at rest.
+/// Checks that full orchestration of a settled service is a no-op.
 fn check_settled(world: &World) {
     let view = world.store.view();
     let cache = PassCache::new(&view);
@@ -151,7 +151,7 @@ fn check_settled(world: &World) {
     }
 }
 
-/// So many cases; a failing one is not written into the sources.
+/// Returns a config for `cases` cases that does not persist failures in the source tree.
 pub(crate) fn cases(cases: u32) -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
@@ -166,7 +166,7 @@ proptest! {
         world.network("app", |_| {});
         world.service("web", 3, |s| {
             on_network(s, "app");
-            // Otherwise a drained node is left with the new task first.
+            // Without a volume, a drain would start the new task first.
             if !start_first {
                 with_volume(s);
             }
@@ -192,7 +192,8 @@ proptest! {
         let Some(service_spec::Mode::Replicated(mode)) = spec.mode else { unreachable!() };
         prop_assert_eq!(world.running("web") as u64, mode.replicas);
         prop_assert!(running_per_slot(&world).values().all(|n| *n == 1));
-        prop_assert!(updates::images(&world).iter().all(|actual| *actual == image), "an update hangs");
+        prop_assert!(updates::images(&world).iter().all(|actual| *actual == image),
+            "update did not complete");
         prop_assert!(world.pass().is_empty());
     }
     #[test]
@@ -224,7 +225,7 @@ proptest! {
             while runner.collect_work(&mut commits) {
                 block_on(runner.step()).unwrap();
                 passes += 1;
-                prop_assert!(passes < 20, "it does not come to rest");
+                prop_assert!(passes < 20, "passes did not converge");
             }
             cache.update(&world.store.view());
             let rebuilt = PassCache::new(&world.store.view());

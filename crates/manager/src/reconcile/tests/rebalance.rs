@@ -1,4 +1,4 @@
-//! Tasks that move to make nodes more equal.
+//! Tests for task rebalancing.
 
 use swarm_api::Mount;
 use swarm_scheduler::Limits;
@@ -6,7 +6,7 @@ use swarm_scheduler::Limits;
 use super::*;
 use crate::reconcile::{plan_relocations, relocate};
 
-/// Has as many tasks moved as help, and returns how many that were.
+/// Applies all useful moves and returns their number.
 fn rebalance(world: &World) -> usize {
     let moves = plan_relocations(&world.store.view(), world.now, Limits { moves: 100, slack: 2 });
     block_on(world.store.transact(world.now, |tx| relocate(tx, &moves))).unwrap()
@@ -25,7 +25,7 @@ fn moves_tasks_to_new_node_without_losing_replicas() {
     world.converge();
     world.node("b");
     world.converge();
-    assert_eq!(node_ids(&world, "web"), ["a"; 4], "by itself nothing moves");
+    assert_eq!(node_ids(&world, "web"), ["a"; 4], "tasks should not move automatically");
     assert_eq!(rebalance(&world), 2);
     for _ in 0..10 {
         world.run_passes();
@@ -34,7 +34,7 @@ fn moves_tasks_to_new_node_without_losing_replicas() {
     }
     world.advance(60);
     assert_eq!(node_ids(&world, "web"), ["a", "a", "b", "b"]);
-    assert_eq!(rebalance(&world), 0, "moving comes to an end");
+    assert_eq!(rebalance(&world), 0, "rebalancing should converge");
     let moved: Vec<Task> =
         world.tasks("web").into_iter().filter(|t| !t.eviction_reason.is_empty()).collect();
     assert_eq!(moved.len(), 2);

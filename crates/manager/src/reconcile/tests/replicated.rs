@@ -1,4 +1,4 @@
-//! Services with a number of tasks.
+//! Tests for replicated services.
 
 use super::*;
 
@@ -52,7 +52,7 @@ fn scale_down_removes_from_most_loaded_node() {
     world.converge();
     let remaining = world.live("web");
     assert_eq!(slots(&remaining), [1, 4]);
-    assert_eq!(world.tasks("web").len(), 2, "removed tasks are gone once they have stopped");
+    assert_eq!(world.tasks("web").len(), 2, "removed tasks should be deleted after stopping");
 }
 
 #[test]
@@ -106,7 +106,11 @@ fn down_node_tasks_are_replaced_and_later_stopped() {
     let live = world.live("web");
     assert!(live.iter().all(|t| t.node_id == "a" && t.state() == TaskState::Running));
     assert_eq!(slots(&live), [1, 2]);
-    assert_eq!(world.running("web"), 3, "the lost one is only told to stop");
+    assert_eq!(
+        world.running("web"),
+        3,
+        "task on the down node should still be reported as running"
+    );
     world.set_state("b", NodeState::NodeReady);
     world.converge();
     assert_eq!(world.running("web"), 2);
@@ -142,7 +146,7 @@ fn drain_honors_update_parallelism() {
         world.run_passes();
         let is_ready = |t: &&Task| t.desired_state() == TaskState::Ready;
         assert_eq!(world.tasks("web").iter().filter(is_ready).count(), expected, "{parallelism}");
-        assert_eq!(world.running("web"), 5, "until the others are there to be started");
+        assert_eq!(world.running("web"), 5, "old tasks should run until replacements are ready");
         world.converge();
         assert!(world.live("web").iter().all(|t| t.node_id == "b"));
     }
@@ -157,7 +161,7 @@ fn drain_keeps_tasks_without_replacement_node() {
     world.set_availability("a", NodeAvailability::Drain);
     world.advance(600);
     assert_eq!(world.running("web"), 3);
-    assert_eq!(world.running("db"), 3, "nothing is given up for a move that does not come about");
+    assert_eq!(world.running("db"), 3, "tasks should not stop without a replacement");
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn drain_honors_start_first_order() {
     assert_ne!(live[0].node_id, first.node_id);
 }
 
-/// By its clock, it makes tasks before those that they replace.
+/// With the clock behind, replacements have earlier timestamps than the tasks they replace.
 #[test]
 fn drain_works_when_leader_clock_is_behind() {
     let mut world = World::new(&["a", "b"]);
@@ -194,7 +198,7 @@ fn drain_works_when_leader_clock_is_behind() {
 #[test]
 fn drain_keeps_last_serving_task() {
     let mut world = World::new(&["a", "b", "c"]);
-    // Files keep it from starting the replacement first.
+    // The volume forces stop-first order.
     world.service("db", 2, with_volume);
     world.converge();
     let node_ids: Vec<String> = world.live("db").into_iter().map(|t| t.node_id).collect();
@@ -202,7 +206,7 @@ fn drain_keeps_last_serving_task() {
     world.set_availability(&node_ids[1], NodeAvailability::Drain);
     world.run_passes();
     let is_serving = |t: &Task| t.node_id == node_ids[1] && t.state() == TaskState::Running;
-    assert!(world.live("db").iter().any(is_serving), "nobody else takes requests");
+    assert!(world.live("db").iter().any(is_serving), "last serving task should keep running");
     world.advance(60);
     let live = world.live("db");
     assert!(live.len() == 2 && live.iter().all(|t| !node_ids.contains(&t.node_id)), "{live:#?}");

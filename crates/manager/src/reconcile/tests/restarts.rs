@@ -1,4 +1,4 @@
-//! When, and how often, a task is replaced that has ended.
+//! Tests for restart policies and backoff.
 
 use super::*;
 
@@ -26,7 +26,11 @@ fn replaces_terminated_task_after_delay() {
     let plan = terminate(&mut world, TaskState::Failed);
     let next = world.live("web").remove(0);
     assert_eq!((next.slot, next.desired_state()), (1, TaskState::Ready));
-    assert_eq!(next.state(), TaskState::Assigned, "it is prepared while it waits");
+    assert_eq!(
+        next.state(),
+        TaskState::Assigned,
+        "replacement should be prepared during the delay"
+    );
     assert_eq!(plan.wake_at(), Some(world.now + 5 * SECOND));
     world.now += 5 * SECOND - 1;
     world.run_passes();
@@ -41,7 +45,11 @@ fn preparation_failures_honor_restart_delay() {
     let mut world = single_replica(None);
     terminate(&mut world, TaskState::Rejected);
     let plan = terminate(&mut world, TaskState::Rejected);
-    assert_eq!(world.tasks("web").len(), 2, "no third one before the second was to start");
+    assert_eq!(
+        world.tasks("web").len(),
+        2,
+        "third task should wait for the second task's start time"
+    );
     assert_eq!(plan.wake_at(), Some(world.now + 5 * SECOND));
     world.now += 5 * SECOND;
     world.run_passes();
@@ -109,7 +117,7 @@ fn node_restart_does_not_count_as_attempt() {
     }
     terminate(&mut world, TaskState::Failed);
     world.advance(10);
-    assert_eq!(world.running("web"), 1, "its one attempt");
+    assert_eq!(world.running("web"), 1, "one attempt should remain");
 }
 
 #[test]
@@ -155,7 +163,7 @@ fn crash_loop_backs_off_and_stable_run_resets() {
     for (delay, min) in delays.iter().zip([5, 5, 10, 20, 40, 80, 160, 300, 300]) {
         assert!((min..=min + min / 4).contains(delay), "{delays:?}");
     }
-    assert_eq!(delays[..2], [5, 5], "what is configured is kept to");
+    assert_eq!(delays[..2], [5, 5], "first restarts should use the configured delay");
     world.advance(3600);
     let failed_at = world.now;
     terminate(&mut world, TaskState::Failed);
@@ -215,7 +223,7 @@ fn replacement_waits_for_old_task_until_timeout() {
 
 #[test]
 fn history_limit_depends_on_max_attempts() {
-    // What is kept, the live one included, by the cluster's limit and the attempts that are counted.
+    // Each case: history limit, maximum attempts, and expected task count including the live task.
     for (limit, max_attempts, expected) in [(5, 0, 5), (2, 0, 2), (0, 0, 1), (5, 2, 3), (1, 7, 8)] {
         let window = seconds(1);
         let mut world = single_replica(Some(RestartPolicy {
@@ -246,7 +254,7 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
         for loss in ["down", "drained", "removed"] {
             let mut world = single_replica(policy);
             if policy == Some(exhausted) {
-                // It has had its one attempt. That its node is lost is no failure.
+                // Use up the only attempt. A node loss is not a task failure, so the task is still replaced.
                 terminate(&mut world, TaskState::Failed);
                 world.advance(10);
             }
@@ -259,7 +267,7 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
             world.converge();
             let live = world.live("web");
             assert_eq!(live.len(), expected, "{policy:?} {loss}");
-            // At once: it was not its fault.
+            // No restart delay applies to a node loss.
             assert!(live.iter().all(|t| t.node_id == "b" && t.state() == TaskState::Running));
         }
     }

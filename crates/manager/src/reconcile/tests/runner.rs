@@ -1,4 +1,4 @@
-//! The loop itself, on paused time.
+//! Tests for the reconciler loop, with paused time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::*;
 use crate::clock::Clock;
 use crate::reconcile::run_with_clock;
 
-/// A clock that goes with tokio's.
+/// Returns a clock that follows Tokio's time.
 fn clock() -> Clock {
     let start = tokio::time::Instant::now();
     Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_secs(1000) + start.elapsed())
@@ -24,7 +24,7 @@ async fn wait_until(store: &Store, condition: impl Fn(&Store) -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("it did not come to that");
+    panic!("timed out waiting for condition");
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn pending_task_is_retried_after_no_op_pass() {
         tx.update(task)
     });
     start_task.await.unwrap();
-    // Looked at again, with nothing to write.
+    // Let a pass run without writing any changes.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let expand = world.store.transact(0, |tx| {
         let mut network = tx.view().get::<Network>("tiny").cloned().unwrap();

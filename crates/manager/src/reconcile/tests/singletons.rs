@@ -1,4 +1,4 @@
-//! Tasks that must never run twice, whatever a lost node does.
+//! Tests for singleton tasks, which must never run twice, even if a node is unreachable.
 
 use super::*;
 
@@ -60,7 +60,7 @@ fn replacement_waits_indefinitely_for_stuck_singleton() {
     world.run_passes();
     let next = world.live("db").pop().unwrap();
     world.report(&next.id, TaskState::Ready);
-    // The agent answers, but cannot end the old one.
+    // The agent is reachable but cannot stop the old task.
     for _ in 0..100 {
         world.run_passes();
         world.now += 60 * SECOND;

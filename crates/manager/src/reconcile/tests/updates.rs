@@ -1,4 +1,4 @@
-//! Rolling updates and rollbacks.
+//! Tests for rolling updates and rollbacks.
 
 use swarm_api::{ConfigReference, FailureAction, SecretReference, UpdateOrder, UpdateStatus};
 
@@ -40,7 +40,7 @@ fn paused_update_does_not_block_drain() {
     world.advance(60);
     let running: Vec<Task> =
         world.live("web").into_iter().filter(|t| t.state() == TaskState::Running).collect();
-    assert_eq!(running.len(), 3, "of the old image");
+    assert_eq!(running.len(), 3, "tasks with the old image should be running");
     assert!(running.iter().all(|t| t.node_id == "b"));
 }
 
@@ -63,7 +63,11 @@ fn honors_parallelism_and_delay() {
     world.now += 10 * SECOND;
     world.converge();
     assert_eq!((replaced(&world), world.running("web")), (5, 5));
-    assert_eq!(world.update_state("web"), UpdateState::Updating, "the last ones are watched");
+    assert_eq!(
+        world.update_state("web"),
+        UpdateState::Updating,
+        "last tasks should still be monitored"
+    );
     world.advance(30);
     assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
     let status = world.get_service("web").update_status.unwrap();
@@ -111,7 +115,7 @@ fn exclusive_resources_force_stop_first_with_reason() {
             },
             " (stop-first: host-mode port already in use on 1 node)",
         ),
-        (|s| template(s).singleton = true, " (stop-first: a singleton runs only once)"),
+        (|s| template(s).singleton = true, " (stop-first: singleton tasks cannot overlap)"),
         (
             |s| with_sharing(s, "onewriter"),
             " (stop-first: volume already has its one writer on 1 node)",
@@ -156,10 +160,10 @@ fn task_spec_changes_replace_tasks() {
         ("environment", |s| template(s).container.as_mut().unwrap().env.push("A=1".into()), 2),
         ("limits", |s| template(s).resources = Some(Default::default()), 2),
         ("restart policy", |s| template(s).restart.as_mut().unwrap().max_attempts = 9, 2),
-        ("most per node", |s| template(s).placement.get_or_insert_default().max_replicas = 2, 2),
-        ("nothing, by force", |s| template(s).force_update += 1, 2),
+        ("max replicas", |s| template(s).placement.get_or_insert_default().max_replicas = 2, 2),
+        ("force update", |s| template(s).force_update += 1, 2),
         (
-            "a port of the hosts",
+            "host port",
             |s| {
                 publish(s, 80, 8080);
                 s.endpoint.as_mut().unwrap().ports[0].mode = 1;
@@ -167,7 +171,7 @@ fn task_spec_changes_replace_tasks() {
             2,
         ),
         (
-            "a constraint that one of two nodes meets",
+            "constraint matching one of two nodes",
             |s| {
                 template(s).placement.get_or_insert_default().constraints =
                     vec!["node.id==a".into()];
@@ -175,7 +179,7 @@ fn task_spec_changes_replace_tasks() {
             1,
         ),
         (
-            "number",
+            "replicas",
             |s| s.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 2 })),
             0,
         ),
@@ -238,7 +242,7 @@ fn rollback_uses_rollback_config() {
     let mut world = world(3, one_by_one());
     world.set_image("web", "app:2");
     world.advance(60);
-    // As `control` does it.
+    // Start the rollback like `control`.
     let now = Some(from_nanos(world.now));
     world.update("web", |s| {
         template(s).container.as_mut().unwrap().image = "app:1".into();
@@ -250,7 +254,7 @@ fn rollback_uses_rollback_config() {
         s.update_status.insert(status).set_state(UpdateState::RollbackStarted);
     });
     world.converge();
-    assert_eq!(images(&world), ["app:1"; 3], "all at once");
+    assert_eq!(images(&world), ["app:1"; 3], "all tasks should roll back together");
     world.advance(60);
     assert_eq!(world.update_state("web"), UpdateState::RollbackCompleted);
 }
@@ -328,7 +332,7 @@ fn pauses_if_rollback_references_missing_object() {
         world.advance(30);
         assert_eq!(world.update_state("web"), UpdateState::UpdatePaused);
         let message = world.get_service("web").update_status.unwrap().message;
-        assert!(message.ends_with(&format!("{kind} gone is gone")), "{message}");
+        assert!(message.ends_with(&format!("{kind} gone no longer exists")), "{message}");
     }
 }
 
@@ -407,14 +411,14 @@ fn update_completes_under_new_leader() {
     world.set_image("web", "app:2");
     world.advance(7);
     assert_eq!(world.update_state("web"), UpdateState::Updating);
-    // Nothing but the store is carried over from pass to pass, so a new leader is any later pass.
+    // Passes share no state except the store, so any later pass is equivalent to a new leader.
     world.now += 600 * SECOND;
     world.advance(600);
     assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
     assert_eq!(images(&world), ["app:2"; 4]);
 }
 
-/// Whatever the clocks say, tasks that were made since an update began are its own.
+/// Tasks are attributed to an update by store index, so clock skew has no effect on that.
 #[test]
 fn update_keeps_pace_despite_clock_skew() {
     for skew in [-600, -2, 600] {
@@ -424,7 +428,7 @@ fn update_keeps_pace_despite_clock_skew() {
         world.now += skew * SECOND;
         world.converge();
         let before = replaced(&world);
-        // One delay at most is over too early: nobody knows how long ago the last task began to run.
+        // A clock that is ahead can shorten at most one delay, because the last task's true start time is unknown.
         assert!(before <= 1 + usize::from(skew > 0), "{skew}");
         for step in 1..=4 - before {
             world.advance(9);
@@ -440,8 +444,8 @@ fn is_stopping(world: &World, task: &Task) -> bool {
     tasks.iter().find(|t| t.id == task.id).unwrap().desired_state() >= TaskState::Shutdown
 }
 
-/// Half-way through an update of two tasks the new one is gone, and another in its place has not started yet. Returns the old
-/// task.
+/// Sets up a half-finished update of two tasks in which the new task failed and its replacement has not started. Returns
+/// the remaining old task.
 fn with_one_serving_task(config: UpdateConfig) -> (World, Task) {
     let mut world = world(2, UpdateConfig { monitor: seconds(1), delay: seconds(10), ..config });
     world.set_image("web", "app:2");
@@ -461,9 +465,10 @@ fn update_keeps_last_serving_task_and_reports_it() {
     let next = world.live("web").into_iter().find(|t| t.desired_state() == TaskState::Ready);
     world.report(&next.unwrap().id, TaskState::Ready);
     world.run_passes();
-    assert!(!is_stopping(&world, &old), "nobody else takes requests");
+    assert!(!is_stopping(&world, &old), "last serving task should keep running");
     let message = world.get_service("web").update_status.unwrap().message;
-    let expected = "alone takes requests, and is replaced when another task does";
+    let expected =
+        "is the only task serving requests and will be replaced when another task is running";
     assert_eq!(message, format!("update in progress: {} {expected}", old.slot_name()));
     world.converge();
     assert!(is_stopping(&world, &old));
@@ -486,7 +491,7 @@ fn slot_remains_in_progress_after_node_loss() {
     world.set_state(&new.node_id, NodeState::NodeDown);
     world.run_passes();
     let old = || world.live("web").iter().filter(|t| t.spec_version == 1).count();
-    assert_eq!(old(), 2, "both that are left go on");
+    assert_eq!(old(), 2, "both remaining old tasks should keep running");
     world.advance(60);
     assert_eq!(images(&world), ["app:2"; 3]);
 }

@@ -1,4 +1,4 @@
-//! Against a real manager over real connections; time passes by certificates that were issued long ago.
+//! Tests against a real manager over real connections. Elapsed time is simulated with backdated certificates.
 
 use std::time::{Duration, SystemTime};
 
@@ -33,7 +33,7 @@ fn identity(root: &Root, node: &str, role: NodeRole, age: Duration) -> Identity 
     Identity::new(pem, key, root.certificate_pem().into()).unwrap()
 }
 
-/// A cluster of one manager whose certificate is of this age.
+/// Starts a single-manager cluster with a certificate of the specified age.
 async fn cluster(age: Duration) -> Cluster {
     let root = Root::generate("c1", SystemTime::now() - age).unwrap();
     let credentials = Credentials::new(identity(&root, "m1", NodeRole::Manager, age));
@@ -72,7 +72,7 @@ async fn cluster(age: Duration) -> Cluster {
     Cluster { manager, credentials, root, addr, dir, _serving }
 }
 
-/// The identity on the disk.
+/// Loads the identity from disk.
 fn saved(renewer: &CertificateRenewer) -> Identity {
     match renewer.state.identity().unwrap() {
         Some(StoredIdentity::Unlocked(identity)) => *identity,
@@ -81,7 +81,7 @@ fn saved(renewer: &CertificateRenewer) -> Identity {
 }
 
 impl Cluster {
-    /// Joins as a worker would, then forgets the certificate: all that is left is one that expired.
+    /// Joins as a worker, then replaces the certificate with an expired one.
     async fn expired_worker(&self) -> CertificateRenewer {
         let (_, csr_der) = new_csr().unwrap();
         let view = self.manager.store().view();
@@ -120,7 +120,7 @@ async fn renews_expired_certificate_with_key() {
     let after = renewer.credentials.identity();
     assert_eq!((&after.node_id, after.role), (&before.node_id, NodeRole::Worker));
     assert!(!after.is_expired(SystemTime::now()) && after.key_pem != before.key_pem);
-    // The certificate is saved and accepted: the next renewal goes the usual way.
+    // The new certificate is saved and accepted for a regular renewal.
     let on_disk = saved(&renewer);
     assert_eq!(on_disk.certificate_pem, after.certificate_pem);
     renew_by_certificate(&renewer.credentials, &cluster.addr, &new_csr().unwrap().1).await.unwrap();
@@ -147,7 +147,7 @@ async fn removed_or_unknown_node_cannot_recover_certificate() {
 async fn single_manager_renews_its_expired_certificate() {
     let cluster = cluster(DAY * 400).await;
     let result = cluster.control().list_nodes(ListNodesRequest::default()).await;
-    assert!(result.is_err(), "nobody believes an expired certificate");
+    assert!(result.is_err(), "expired certificate should be rejected");
     let state = StateDir::new(&cluster.dir.path().join("m1"));
     let renewer = CertificateRenewer::new(cluster.credentials.clone(), state);
     cluster.renew(&renewer).await.unwrap();
@@ -175,7 +175,7 @@ async fn updates_roots_and_renews_on_issuer_change() {
     renewer.apply_session(&message(cluster.root.digest())).await;
     assert_eq!(cluster.credentials.identity().root_pem, bundle);
     let notified = tokio::time::timeout(Duration::from_millis(1), renewer.urgent.notified()).await;
-    assert!(notified.is_err(), "its certificate is of the root that is wanted");
+    assert!(notified.is_err(), "matching issuer should not trigger a renewal");
     renewer.apply_session(&message(new.digest())).await;
     tokio::time::timeout(DAY, renewer.urgent.notified()).await.unwrap();
     let on_disk = saved(&renewer);

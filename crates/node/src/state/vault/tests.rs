@@ -12,7 +12,7 @@ fn open_vault(dir: &TempDir) -> Vault {
     Vault::new(dir.path(), &dir.path().join("certificates"), SECRETS)
 }
 
-/// The identity of a manager in a cluster of its own.
+/// Returns a manager identity for a new cluster.
 pub(in crate::state) fn identity() -> Identity {
     let now = SystemTime::now();
     let root = Root::generate("c1", now).unwrap();
@@ -31,7 +31,7 @@ fn populated_dir() -> TempDir {
     dir
 }
 
-/// Whether any file shows a secret or a private key.
+/// Returns whether any file contains a plaintext secret or private key.
 fn has_plaintext(dir: &TempDir) -> bool {
     let mut dirs = vec![dir.path().to_owned()];
     let mut leaked = false;
@@ -54,7 +54,8 @@ fn assert_readable(vault: &Vault) {
     assert_eq!(&**vault.read("b").unwrap().unwrap(), b"hunter3");
     let identity = vault.identity().unwrap();
     assert!(
-        matches!(identity, Some(StoredIdentity::Unlocked(identity)) if identity.key_pem.contains("PRIVATE"))
+        matches!(identity, Some(StoredIdentity::Unlocked(identity)) if identity.key_pem.contains(
+            "PRIVATE"))
     );
 }
 
@@ -68,7 +69,7 @@ fn locked_secrets_require_unlock_key() {
     assert_readable(&vault);
     assert!(!has_plaintext(&dir) && !vault.is_locked().unwrap());
 
-    // After a restart.
+    // Simulate a restart.
     let vault = open_vault(&dir);
     assert!(vault.is_locked().unwrap());
     assert_eq!(vault.version().unwrap(), 3);
@@ -81,7 +82,7 @@ fn locked_secrets_require_unlock_key() {
     vault.unlock(&key).unwrap();
     assert_readable(&vault);
     vault.write("a", b"hunter2").unwrap();
-    assert!(!has_plaintext(&dir), "what is written while locked is wrapped");
+    assert!(!has_plaintext(&dir), "secrets written with autolock enabled should be wrapped");
 
     vault.set_lock(4, None).unwrap();
     assert_readable(&vault);
@@ -105,7 +106,7 @@ fn new_unlock_key_invalidates_old_key() {
 #[test]
 fn interrupted_key_change_is_completed_later() {
     let (first, second) = (UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap());
-    // A file that cannot be written stops the change there: a folder stands in its place.
+    // Interrupt the change by creating a directory at the path of a temporary file.
     for blocked in ["a.part", "b.part", "certificates/swarm-node.pem.part"] {
         for (from, to) in
             [(Some(&first), Some(&second)), (Some(&first), None), (None, Some(&second))]
@@ -117,7 +118,7 @@ fn interrupted_key_change_is_completed_later() {
             fs::create_dir_all(obstacle.join("x")).unwrap();
             assert!(vault.set_lock(2, to).is_err(), "{blocked}");
             fs::remove_dir_all(&obstacle).unwrap();
-            // A restart in between: the key that the lock file is under opens all.
+            // After a restart, the key that wraps the lock file unlocks all secrets.
             let vault = open_vault(&dir);
             if vault.is_locked().unwrap() {
                 vault.unlock(to.unwrap_or(&first)).unwrap();
@@ -145,7 +146,7 @@ fn corrupt_lock_file_fails_only_if_locked() {
     vault.set_lock(1, Some(&key)).unwrap();
     corrupt();
     assert!(matches!(open_vault(&dir).unlock(&key), Err(VaultError::Corrupt(_))));
-    // Whoever has the keys in memory writes it anew.
+    // A vault that has the keys in memory rewrites the file.
     vault.set_lock(2, Some(&key)).unwrap();
     let vault = open_vault(&dir);
     vault.unlock(&key).unwrap();

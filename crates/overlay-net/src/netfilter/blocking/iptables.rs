@@ -1,5 +1,5 @@
-//! Reads the table `filter` of the older `iptables`. The kernel gives it as a list of entries, each a description of packets with
-//! a target for them (linux/netfilter_ipv4/ip_tables.h). The offsets below are those of its structs, in bytes.
+//! Reads the legacy `iptables` `filter` table. The kernel returns a list of entries, each with match criteria and a
+//! target. The constants below are byte sizes and offsets of the structs in `linux/netfilter_ipv4/ip_tables.h`.
 
 use std::ffi::c_void;
 use std::io;
@@ -12,16 +12,16 @@ use rustix::fs::{Mode, OFlags, openat};
 use super::Traffic;
 use crate::kernel::mount;
 
-/// Lists the tables that exist in the namespace. Asking for another one would make it.
+/// List of the tables in the namespace. Checked first because querying a missing table would create it.
 const TABLE_NAMES: &str = "thread-self/net/ip_tables_names";
 const TABLE: &str = "filter";
 const IPT_SO_GET_INFO: i32 = 64;
 const IPT_SO_GET_ENTRIES: i32 = 65;
 /// Size of `struct ipt_getinfo`.
 const GETINFO: usize = 84;
-/// Offset of the offsets of each chain's first entry.
+/// Offset of the array of first-entry offsets, one per chain.
 const GETINFO_HOOK_ENTRY: usize = 36;
-/// Offset of the offsets of each chain's last entry, which is its policy.
+/// Offset of the array of last-entry (policy) offsets, one per chain.
 const GETINFO_UNDERFLOW: usize = 56;
 const GETINFO_SIZE: usize = 80;
 /// Size of `struct ipt_get_entries` without its entries.
@@ -31,24 +31,24 @@ const GET_ENTRIES_SIZE: usize = 32;
 const ENTRY: usize = 112;
 const ENTRY_IIFNAME: usize = 16;
 const ENTRY_OIFNAME: usize = 32;
-/// End of the description of packets (`struct ipt_ip`).
+/// End offset of the match criteria (`struct ipt_ip`).
 const ENTRY_IP_END: usize = 84;
 const ENTRY_TARGET_OFFSET: usize = 88;
 const ENTRY_NEXT_OFFSET: usize = 90;
-/// The name in `struct xt_entry_match` and `struct xt_entry_target`.
+/// Name field of `struct xt_entry_match` and `struct xt_entry_target`.
 const PART_NAME: std::ops::Range<usize> = 2..31;
 const PART_DATA: usize = 32;
-/// Verdicts of a target without a name.
+/// Verdicts of the standard target, which has an empty name.
 const DROP: i32 = -libc::NF_DROP - 1;
 const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
-/// The first and the last port that the match `udp` is for.
+/// Offset of the destination port range in the `udp` match.
 const UDP_DPORTS: usize = PART_DATA + 4;
 
-/// The chain that blocks the traffic in the namespace of the calling thread, unless some rule of the table mentions the traffic.
+/// Returns the chain that blocks `traffic` in the calling thread's namespace, unless a rule in the table references the traffic.
 pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>> {
     let names =
         openat(mount::procfs()?, TABLE_NAMES, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-    // A kernel without these tables has no list of them.
+    // The file does not exist if the kernel has no legacy iptables support.
     let Ok(names) = names else { return Ok(None) };
     if !io::read_to_string(std::fs::File::from(names))?.lines().any(|name| name == TABLE) {
         return Ok(None);
@@ -72,32 +72,33 @@ pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>
 fn get_socket_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Result<()> {
     let mut length = buffer.len() as libc::socklen_t;
     let buffer_ptr = buffer.as_mut_ptr().cast::<c_void>();
-    // SAFETY: the kernel writes no more than `length` bytes to `room`, which is that long and borrowed until it has returned.
+    // SAFETY: the kernel writes at most `length` bytes to `buffer_ptr`, which points to a buffer of that length that is
+    // borrowed for the duration of the call.
     let code = unsafe {
         libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, buffer_ptr, &mut length)
     };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A request about the table, with room for an answer of `length` bytes.
+/// Creates a request buffer of `length` bytes that starts with the table name.
 fn request(length: usize) -> Vec<u8> {
     let mut request = TABLE.as_bytes().to_vec();
     request.resize(length, 0);
     request
 }
 
-/// Whether the chain whose entries are at these offsets blocks the traffic.
+/// Returns whether the chain in the given offset range blocks `traffic`.
 fn blocks(table: &[u8], chain: RangeInclusive<usize>, traffic: Traffic) -> bool {
     let entries: Vec<(usize, &[u8])> = entries(table).collect();
     if entries.iter().any(|(_, entry)| references(entry, traffic)) {
         return false;
     }
     let chain = entries.iter().filter(|(offset, _)| chain.contains(offset));
-    // The last one is the policy.
+    // The last entry is the chain policy.
     chain.filter_map(|(_, entry)| blocks_all(entry)).next().unwrap_or(false)
 }
 
-/// The entries with their offsets.
+/// Iterates over the table entries and their offsets.
 fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut offset = 0;
     std::iter::from_fn(move || {
@@ -109,7 +110,8 @@ fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     })
 }
 
-/// Whether the entry blocks every packet that reaches it, or accepts every one. None if some packets go on to the next entry.
+/// Returns `Some(true)` if the entry blocks all packets, `Some(false)` if it accepts all packets, and `None` if packets
+/// can fall through to the next entry.
 fn blocks_all(entry: &[u8]) -> Option<bool> {
     let matches_all = entry[..ENTRY_IP_END].iter().all(|byte| *byte == 0);
     if !matches_all || usize::from(read_u16(entry, ENTRY_TARGET_OFFSET)) != ENTRY {
@@ -135,14 +137,14 @@ fn references(entry: &[u8], traffic: Traffic) -> bool {
         Traffic::ToPort(port) => {
             let target = usize::from(read_u16(entry, ENTRY_TARGET_OFFSET));
             let matches = entry.get(ENTRY..target).unwrap_or_default();
-            // A range that begins with 0 has all ports, and mentions none in particular.
+            // A range starting at 0 matches all ports and is not an explicit reference.
             let (first, last) = (read_u16(matches, UDP_DPORTS), read_u16(matches, UDP_DPORTS + 2));
             name(matches) == b"udp" && first > 0 && (first..=last).contains(&port)
         }
     }
 }
 
-/// The name of a match or a target.
+/// Returns the name of a match or target.
 fn name(part: &[u8]) -> &[u8] {
     let name = part.get(PART_NAME).unwrap_or_default();
     name.split(|byte| *byte == 0).next().unwrap_or_default()

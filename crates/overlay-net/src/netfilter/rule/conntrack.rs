@@ -1,4 +1,4 @@
-//! Expressions about tracked connections: their state and direction, their zone, and how long a silent one is remembered.
+//! Connection tracking expressions: state, direction, zone and idle timeout.
 
 use super::super::uapi::*;
 use super::Rule;
@@ -7,41 +7,41 @@ use super::expression::{FIRST_REGISTER, Field};
 const ETHER_SADDR: Field = Field { base: libc::NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
 
 impl Rule {
-    /// First packet of its connection.
+    /// Matches the first packet of a connection.
     pub fn ct_state_new(self) -> Self {
         let state = self.ct(libc::NFT_CT_STATE).mask(&NF_CT_STATE_NEW.to_ne_bytes());
         state.not_equals(&[0; 4])
     }
 
-    /// Of the direction from the server to the client.
+    /// Matches packets in the reply direction, from server to client.
     pub fn ct_direction_reply(self) -> Self {
         self.ct(libc::NFT_CT_DIRECTION).equals(&[IP_CT_DIR_REPLY])
     }
 
-    /// Of a connection whose destination was rewritten.
+    /// Matches connections with destination NAT.
     pub fn ct_status_dnat(self) -> Self {
         self.ct_dnat_bit().not_equals(&[0; 4])
     }
 
-    /// Of a connection whose destination was not rewritten.
+    /// Matches connections without destination NAT.
     pub fn ct_status_not_dnat(self) -> Self {
         self.ct_dnat_bit().equals(&[0; 4])
     }
 
-    /// Puts connections that begin with this packet into a zone: they are told apart from those of other zones that have the same
-    /// addresses and ports. Works before connection tracking only.
+    /// Assigns new connections to a zone, which separates them from connections with the same tuple in other zones. Must
+    /// run before connection tracking.
     pub fn set_ct_zone(self, zone: u16) -> Self {
         self.load(0, &zone.to_ne_bytes()).set_ct_zone_to_loaded()
     }
 
-    /// Like [`Rule::set_ct_zone`], with the zone that the map has for the hardware address of the sender.
+    /// Like [`Rule::set_ct_zone`], but looks up the zone in `map` by source MAC address.
     pub fn set_ct_zone_by_ether_saddr(self, map: &str) -> Self {
         let ethernet =
             self.meta(libc::NFT_META_IIFTYPE, 0).equals(&libc::ARPHRD_ETHER.to_ne_bytes());
         ethernet.payload(ETHER_SADDR, 0).load_from(map).set_ct_zone_to_loaded()
     }
 
-    /// Marks the packet with the zone of its connection.
+    /// Sets the packet mark to the connection's zone.
     pub fn mark_with_ct_zone(self) -> Self {
         self.ct(libc::NFT_CT_ZONE).set_mark_to_loaded()
     }
@@ -50,7 +50,7 @@ impl Rule {
         self.load(0, &[0; 4]).set_mark_to_loaded()
     }
 
-    /// Has the connection forgotten when it was silent as long as the named timeout says. Works on its first packet only.
+    /// Applies the named idle timeout to the connection. Only effective on the first packet.
     pub fn ct_timeout(self, timeout: &str) -> Self {
         self.expression("objref", |body| {
             body.be32(NFTA_OBJREF_IMM_TYPE, NFT_OBJECT_CT_TIMEOUT);

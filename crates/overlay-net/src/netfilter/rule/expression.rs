@@ -1,4 +1,4 @@
-//! The single expressions that conditions and actions of rules are made of.
+//! Primitive expressions used to build rule matches and actions.
 
 use ipnet::Ipv4Net;
 use libc::c_int;
@@ -7,17 +7,16 @@ use super::super::uapi::*;
 use super::Rule;
 use crate::netlink::message::Buffer;
 
-/// The first 4-byte register. Those after it hold the rest of a longer value or of a concatenation.
+/// The first 4-byte register. Longer values and concatenations continue in the following registers.
 pub(super) const FIRST_REGISTER: u32 = libc::NFT_REG32_00 as u32;
 pub(super) const VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
 
-/// The user id of packets that no program has sent.
+/// User ID of packets that were not sent by a process.
 pub(super) const NO_USER: u32 = u32::MAX;
-/// Seed of hashes of clients' addresses. It is the same on every node, so that a client has the same backend wherever it comes
-/// in.
+/// Seed for client address hashes. Identical on all nodes, so a client reaches the same backend regardless of the ingress node.
 pub(super) const HASH_SEED: u32 = 0x5357_4152;
 
-/// A field of a packet's header.
+/// A packet header field.
 #[derive(Clone, Copy)]
 pub(super) struct Field {
     pub base: c_int,
@@ -35,10 +34,10 @@ pub(super) const fn transport(offset: u32, length: u32) -> Field {
 
 pub(super) const SOURCE: Field = network(12, 4);
 pub(super) const DESTINATION: Field = network(16, 4);
-/// The destination port of TCP, UDP and SCTP.
+/// Destination port in TCP, UDP and SCTP headers.
 pub(super) const DESTINATION_PORT: Field = transport(2, 2);
 pub(super) const TCP_FLAGS: Field = transport(13, 1);
-/// The network identifier of VXLAN, after the UDP header and the flags (RFC 7348).
+/// VXLAN network identifier, following the UDP header and the VXLAN flags (RFC 7348).
 pub(super) const VNI: Field = transport(12, 3);
 
 pub(super) const TCP_SYN: u8 = 0x02;
@@ -79,7 +78,7 @@ impl Rule {
         })
     }
 
-    /// Replaces the loaded bytes by their hash, which is below `count`.
+    /// Replaces the loaded bytes with their hash modulo `count`.
     pub(super) fn hash(self, length: u32, count: usize) -> Self {
         self.expression("hash", |body| {
             body.be32(NFTA_HASH_SREG, FIRST_REGISTER);
@@ -102,7 +101,7 @@ impl Rule {
         })
     }
 
-    /// Rewrites an address to the loaded one; with a port, to the one in the register after it.
+    /// Translates an address to the loaded value. If `has_port` is set, the port is read from the next register.
     pub(super) fn nat(self, kind: c_int, has_port: bool) -> Self {
         self.expression("nat", |body| {
             body.be32(NFTA_NAT_TYPE, kind as u32);
@@ -137,7 +136,7 @@ impl Rule {
         })
     }
 
-    /// Keeps only these bits of the loaded value.
+    /// Applies a bit mask to the loaded value.
     pub(super) fn mask(self, mask: &[u8]) -> Self {
         self.expression("bitwise", |body| {
             body.be32(NFTA_BITWISE_SREG, FIRST_REGISTER);
@@ -172,7 +171,7 @@ impl Rule {
         })
     }
 
-    /// Looks the loaded key up, and loads what the map has for it when `into` is given.
+    /// Looks up the loaded key. If `dest_register` is set, stores the mapped value in that register.
     pub(super) fn lookup(self, set: &str, id: Option<u32>, dest_register: Option<u32>) -> Self {
         self.expression("lookup", |body| {
             body.string(NFTA_LOOKUP_SET, set);

@@ -1,4 +1,4 @@
-//! Expressions about IPv6 addresses, each of which takes four registers.
+//! IPv6 rule expressions. An IPv6 address occupies four 32-bit registers.
 
 use std::net::Ipv6Addr;
 
@@ -9,16 +9,16 @@ use super::{ANONYMOUS_MAP, Rule};
 const ICMPV6_PORT_UNREACHABLE: u8 = 4;
 const SOURCE: Field = network(8, 16);
 const DESTINATION: Field = network(24, 16);
-/// Registers of an address.
+/// Number of 32-bit registers per address.
 const ADDRESS_REGISTERS: u32 = 4;
 
 impl Rule {
-    /// Loads the destination address as the key of a set.
+    /// Loads the destination address as a set key.
     pub fn load_daddr6(self) -> Self {
         self.payload(DESTINATION, 0)
     }
 
-    /// Loads source and destination address as the key of a set.
+    /// Loads the source and destination addresses as a concatenated set key.
     pub fn load_saddr6_daddr6(self) -> Self {
         self.payload(SOURCE, 0).payload(DESTINATION, ADDRESS_REGISTERS)
     }
@@ -27,12 +27,12 @@ impl Rule {
         self.load(0, &address.octets()).nat6(libc::NFT_NAT_DNAT)
     }
 
-    /// Rewrites the destination to the address that an unnamed map has for the chosen number.
+    /// Rewrites the destination address by looking up the selected index in an anonymous map.
     pub fn dnat6_to_selected(self, map: u32) -> Self {
         self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
     }
 
-    /// Chooses a number below `count` that is the same for all packets of a client.
+    /// Hashes the source address to an index below `count`, so that all packets from a client select the same index.
     pub fn select_by_saddr6(self, count: usize) -> Self {
         self.payload(SOURCE, 0).hash(SOURCE.length, count)
     }
@@ -45,7 +45,7 @@ impl Rule {
         self.reject_with(libc::NFT_REJECT_TCP_RST, ICMPV6_PORT_UNREACHABLE)
     }
 
-    /// Rejects with "port unreachable".
+    /// Rejects the packet with ICMPv6 "port unreachable".
     pub fn reject6(self) -> Self {
         self.reject_with(libc::NFT_REJECT_ICMP_UNREACH, ICMPV6_PORT_UNREACHABLE)
     }

@@ -1,18 +1,17 @@
-//! Keeps the segments of TCP within what the route carries.
+//! TCP MSS clamping to the route MTU.
 
 use super::super::uapi::*;
 use super::Rule;
 use super::expression::{FIRST_REGISTER, TCP_FLAGS, TCP_SYN};
 
 const TCP_RST: u8 = 0x04;
-/// The TCP option for the maximum segment size: its kind, and where its value is.
+/// Kind of the TCP maximum segment size option, followed by the offset and length of its value.
 const MSS: u8 = 2;
 const MSS_OFFSET: u32 = 2;
 const MSS_LENGTH: u32 = 2;
 
 impl Rule {
-    /// Lowers the maximum segment size that either end announces to what fits on the routes of both directions. Applies to the
-    /// two segments that open a connection.
+    /// Clamps the MSS in SYN and SYN-ACK segments to the route MTU of both directions.
     pub fn clamp_mss(self) -> Self {
         let flags = self.tcp().payload(TCP_FLAGS, 0);
         let syn = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);

@@ -1,5 +1,5 @@
-//! Several changes of one namespace in one system call, by a thread that is in it. The start of a container waits for them, and
-//! would otherwise wait for the processor at each of them.
+//! Batches rtnetlink changes into a single system call, issued from a thread in the target namespace. Container startup
+//! blocks on these changes, and separate calls would each add scheduling latency.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -16,17 +16,17 @@ use rtnetlink::{AddressMessageBuilder, LinkUnspec};
 use super::{Mac, Neighbor, Route, Veth};
 use crate::netlink::message::{Buffer, Socket};
 
-/// Messages in one system call: even if each is answered with an error, the answers fit the receive buffer.
+/// Maximum number of messages per system call. The responses fit in the receive buffer even if every message fails.
 const MESSAGES_PER_CALL: usize = 200;
-/// Sequence number that marks the last message of a call.
+/// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
 
-/// Changes, in the order in which they are made.
+/// An ordered list of rtnetlink changes.
 #[derive(Debug, Default)]
 pub(crate) struct Batch(Vec<(RouteNetlinkMessage, u16)>);
 
 impl Batch {
-    /// Adds a pair of links. Its near end is in this namespace, and up.
+    /// Adds a veth pair. The local end is created in this namespace and brought up.
     pub fn veth(self, veth: &Veth<'_>) -> Self {
         self.with(RouteNetlinkMessage::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL)
     }
@@ -41,7 +41,7 @@ impl Batch {
         self.with(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_name(name).build()), 0)
     }
 
-    /// Gives a link an address, without the route to its subnet.
+    /// Adds an address to a link without a prefix route.
     pub fn address(self, link: u32, address: Ipv4Addr, prefix: u8) -> Self {
         let builder = AddressMessageBuilder::<Ipv4Addr>::new().index(link);
         let mut message = builder.address(address, prefix).build();
@@ -49,7 +49,7 @@ impl Batch {
         self.with(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
-    /// Adds or replaces a permanent neighbour.
+    /// Adds or replaces a permanent neighbor entry.
     pub fn neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
         let mut message = Neighbor::Address { address, mac }.message(link);
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
@@ -61,7 +61,7 @@ impl Batch {
         self.messages(routes.into_iter().map(|(to, route)| route.message(to)))
     }
 
-    /// Adds or replaces routes of either family.
+    /// Adds or replaces routes of either address family.
     pub fn messages(mut self, routes: impl IntoIterator<Item = RouteMessage>) -> Self {
         let add = |route| (RouteNetlinkMessage::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE);
         self.0.extend(routes.into_iter().map(add));
@@ -73,12 +73,12 @@ impl Batch {
         self
     }
 
-    /// Makes the changes in the namespace of the calling thread.
+    /// Applies the batch in the calling thread's namespace.
     pub fn commit_here(&self) -> io::Result<()> {
         self.commit(&Socket::open_here(SockProtocol::NetlinkRoute)?)
     }
 
-    /// Makes the changes. If the kernel refuses one, those after it are made all the same.
+    /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages of that system call.
     pub fn commit(&self, socket: &Socket) -> io::Result<()> {
         for chunk in self.0.chunks(MESSAGES_PER_CALL) {
             let (mut batch, mut last) = (Buffer::default(), 0);
@@ -86,7 +86,7 @@ impl Batch {
                 last = batch.len();
                 append_message(&mut batch, message, *flags);
             }
-            // Only the last message is acknowledged, but errors are reported for any.
+            // Only the last message is acknowledged, but errors are reported for every message.
             batch.finish(last, LAST_SEQUENCE);
             socket.send(&batch)?;
             socket.receive(LAST_SEQUENCE, |_| {})?;
@@ -95,7 +95,7 @@ impl Batch {
     }
 }
 
-/// Appends one message.
+/// Serializes a message and appends it to `batch`.
 pub(super) fn append_message(batch: &mut Buffer, message: &RouteNetlinkMessage, flags: u16) {
     batch.netlink_message(message.message_type(), flags, 1, |body| {
         let mut bytes = vec![0; message.buffer_len()];

@@ -1,5 +1,5 @@
-//! IPv6 addresses, routes of the main table and permanent neighbours, in the few forms that this crate uses. Link-local and
-//! multicast routes are left out: the kernel makes them itself.
+//! IPv6 addresses, main-table routes and permanent neighbor entries, limited to the forms that this crate uses.
+//! Link-local and multicast routes are ignored because the kernel manages them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,18 +25,18 @@ use super::{Links, Mac, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL};
 use crate::error::{Context, NetError, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
-/// Where packets to one prefix go.
+/// Target of an IPv6 route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Route6 {
-    /// To neighbours on a link.
+    /// Directly connected on a link.
     Link { link: u32 },
-    /// Through a gateway that is on the link, whatever its address.
+    /// Via an on-link gateway, regardless of the gateway's subnet.
     Via { gateway: Ipv6Addr, link: u32 },
-    /// Nowhere: they are rejected at once.
+    /// Packets are rejected immediately.
     Unreachable,
 }
 
-/// A permanent neighbour: on a link, `address` is reached at `mac`.
+/// A permanent IPv6 neighbor entry that maps `address` to `mac`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Neighbor6 {
     pub address: Ipv6Addr,
@@ -51,10 +51,10 @@ impl Links {
         self.ns.run(move || batch.commit_here()).await?.context(|| operation)
     }
 
-    /// Deletes the route to one prefix, if it is there.
+    /// Deletes the route to a prefix if it exists.
     pub(crate) async fn delete_route6(&self, to: Ipv6Net) -> Result<()> {
         let mut message = route_builder(to).scope(RouteScope::NoWhere).build();
-        // Unspecified values match any route, whoever made it.
+        // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
         let result = self.handle.route().del(message).execute().await;
@@ -64,21 +64,21 @@ impl Links {
         }
     }
 
-    /// Routes of the main table.
+    /// Lists the routes in the main table.
     pub(crate) async fn routes6(&self) -> Result<BTreeMap<Ipv6Net, Route6>> {
         self.ns.run(|| list_here().context(|| "list IPv6 routes".to_owned())).await?
     }
 
-    /// Adds or replaces a permanent neighbour.
+    /// Adds or replaces a permanent neighbor entry.
     pub(crate) async fn set_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
         let neighbors = self.handle.neighbours();
         let request = neighbors.add(link, IpAddr::V6(entry.address));
         let request = request.link_layer_address(&entry.mac).state(NeighbourState::Permanent);
-        let operation = || format!("add neighbour {}", entry.address);
+        let operation = || format!("add neighbor {}", entry.address);
         request.replace().execute().await.context(operation)
     }
 
-    /// Deletes a permanent neighbour, if it is there.
+    /// Deletes a permanent neighbor entry if it exists.
     pub(crate) async fn delete_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
         let mut message = NeighbourMessage::default();
         message.header = NeighbourHeader {
@@ -90,21 +90,21 @@ impl Links {
         let destination = NeighbourAddress::Inet6(entry.address);
         message.attributes = vec![NeighbourAttribute::Destination(destination)];
         let result = self.handle.neighbours().del(message).execute().await;
-        match result.context(|| format!("delete neighbour {}", entry.address)) {
+        match result.context(|| format!("delete neighbor {}", entry.address)) {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
 
-    /// Permanent neighbours of all links, as (link index, entry).
+    /// Lists the permanent neighbor entries of all links as `(link index, entry)` pairs.
     pub(crate) async fn neighbors6(&self) -> Result<Vec<(u32, Neighbor6)>> {
         let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet6);
         let dump = request.execute().map_ok(|message| parse_neighbor(&message));
-        let entries: Vec<_> = dump.try_collect().await.context(|| "list neighbours".to_owned())?;
+        let entries: Vec<_> = dump.try_collect().await.context(|| "list neighbors".to_owned())?;
         Ok(entries.into_iter().flatten().collect())
     }
 
-    /// Addresses as (link index, address).
+    /// Lists the IPv6 addresses as `(link index, address)` pairs.
     pub(crate) async fn addresses6(&self) -> Result<Vec<(u32, Ipv6Addr)>> {
         let dump = self.handle.address().get().execute().map_ok(|message| {
             let address = message.attributes.iter().find_map(|attribute| match attribute {
@@ -117,12 +117,12 @@ impl Links {
         Ok(entries.into_iter().flatten().collect())
     }
 
-    /// Waits until packets to an address that was added are received. The kernel finishes that in the background, and drops
+    /// Waits until a newly added address can receive packets. The kernel completes the setup asynchronously and drops
     /// packets until then.
     pub(crate) async fn wait_address6(&self, address: Ipv6Addr) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
             let local = self.ns.run(move || is_local_here(address)).await?;
-            if local.context(|| format!("look up the route to {address}"))? {
+            if local.context(|| format!("look up route to {address}"))? {
                 return Ok(());
             }
             tokio::time::sleep(READY_POLL_INTERVAL).await;
@@ -130,7 +130,7 @@ impl Links {
         Err(NetError::kernel(format!("wait for address {address}"), nix::Error::ETIMEDOUT))
     }
 
-    /// Removes an address from a link, if it is there.
+    /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address6(&self, link: u32, address: Ipv6Addr) -> Result<()> {
         let message =
             AddressMessageBuilder::<Ipv6Addr>::new().index(link).address(address, 128).build();
@@ -187,7 +187,7 @@ fn is_local_here(address: Ipv6Addr) -> io::Result<bool> {
     let mut kind = None;
     socket.send(&request)?;
     match socket.receive(1, |body| kind = body.get(TYPE_OFFSET).copied()) {
-        // The kernel has no route at all yet.
+        // No route exists yet.
         Err(error) if error.raw_os_error() == Some(libc::ENETUNREACH) => Ok(false),
         result => result.map(|()| kind == Some(libc::RTN_LOCAL)),
     }

@@ -1,5 +1,5 @@
-//! Reads everything that a container's namespace has, on one thread: there are many containers, and each is checked every few
-//! seconds.
+//! Reads the network state of a container's namespace in a single pass on one thread. This must be cheap, because every
+//! container is checked every few seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,7 +17,7 @@ use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, Socket, attributes};
 
-// Sizes of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which come before the attributes, and the offsets of their fields.
+// Sizes and field offsets of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which precede the attributes.
 const LINK_HEADER_LEN: usize = 16;
 const ADDRESS_HEADER_LEN: usize = 8;
 const NEIGHBOR_HEADER_LEN: usize = 12;
@@ -25,10 +25,10 @@ const INDEX_OFFSET: usize = 4;
 const LINK_FLAGS_OFFSET: usize = 8;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 
-/// What a namespace has. Numbers are indexes of links.
+/// Snapshot of a namespace's network state. The `u32` values are link indexes.
 #[derive(Debug, Default)]
 pub(crate) struct NamespaceState {
-    /// By name: the index, and whether the link is up.
+    /// Index and administrative state of each link, keyed by name.
     pub links: BTreeMap<String, (u32, bool)>,
     pub addresses: BTreeSet<(u32, IpAddr)>,
     pub neighbors: BTreeSet<(u32, IpAddr)>,
@@ -38,9 +38,9 @@ pub(crate) struct NamespaceState {
 }
 
 impl Links {
-    /// Reads a container's namespace.
+    /// Reads the network state of a container's namespace.
     pub(crate) async fn read_namespace(ns: &NetNs) -> Result<NamespaceState> {
-        ns.run(|| read_here().context(|| "read a container's namespace".to_owned())).await?
+        ns.run(|| read_here().context(|| "read container namespace".to_owned())).await?
     }
 }
 
@@ -55,7 +55,7 @@ fn read_here() -> io::Result<NamespaceState> {
         state.links.insert(name, (read_u32(header, INDEX_OFFSET), up));
     })?;
     dump(&socket, libc::RTM_GETADDR, ADDRESS_HEADER_LEN, |header, attrs| {
-        // IPv6 addresses have only the second attribute.
+        // IPv6 addresses only have `IFA_ADDRESS`.
         let local = attributes(attrs).find(|(kind, _)| *kind == libc::IFA_LOCAL);
         let local =
             local.or_else(|| attributes(attrs).find(|(kind, _)| *kind == libc::IFA_ADDRESS));
@@ -75,7 +75,7 @@ fn read_here() -> io::Result<NamespaceState> {
     Ok(state)
 }
 
-/// [`Links::wait_ready`] for a thread: by the index of the link, on a socket of its namespace.
+/// Blocking version of [`Links::wait_ready`]. Takes a link index and a socket in the link's namespace.
 pub(crate) fn wait_ready_on(socket: &Socket, link: u32) -> io::Result<()> {
     for _ in 0..READY_MAX_ATTEMPTS {
         let mut request = Buffer::default();
@@ -100,7 +100,7 @@ pub(crate) fn wait_ready_on(socket: &Socket, link: u32) -> io::Result<()> {
     Err(io::Error::from_raw_os_error(libc::ETIMEDOUT))
 }
 
-/// Gives header and attributes of each object to `each`.
+/// Dumps all objects of a type and calls `callback` with the header and attributes of each object.
 fn dump(
     socket: &Socket,
     kind: u16,

@@ -1,5 +1,5 @@
-//! Permanent neighbours of a link (IPv4 address to hardware address) and the forwarding entries of
-//! a VXLAN device (hardware address to the node that owns it). Learned entries are not listed.
+//! Permanent neighbor entries (IPv4 address to MAC address) and VXLAN forwarding entries (MAC address to node).
+//! Dynamically learned entries are not listed.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,12 +15,12 @@ use netlink_packet_route::route::RouteType;
 use super::{Links, Mac};
 use crate::error::{Context, Result};
 
-/// A permanent entry of a link.
+/// A permanent neighbor or forwarding entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Neighbor {
-    /// A neighbour: on the link, `address` is reached at `mac`.
+    /// A neighbor entry that maps `address` to `mac`.
     Address { address: Ipv4Addr, mac: Mac },
-    /// An entry of the forwarding database (FDB) of a VXLAN device: frames to `mac` are sent to the node `node`.
+    /// A VXLAN forwarding database (FDB) entry that sends frames for `mac` to `node`.
     Fdb { mac: Mac, node: Ipv4Addr },
 }
 
@@ -38,25 +38,25 @@ impl Links {
                 .destination(IpAddr::V4(node)),
         };
         let request = request.state(NeighbourState::Permanent).replace();
-        request.execute().await.context(|| format!("add neighbour {entry:?}"))
+        request.execute().await.context(|| format!("add neighbor {entry:?}"))
     }
 
-    /// Deletes a permanent entry, if it is there.
+    /// Deletes a permanent entry if it exists.
     pub(crate) async fn delete_neighbor(&self, link: u32, entry: Neighbor) -> Result<()> {
         let result = self.handle.neighbours().del(entry.message(link)).execute().await;
-        match result.context(|| format!("delete neighbour {entry:?}")) {
+        match result.context(|| format!("delete neighbor {entry:?}")) {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
         }
     }
 
-    /// Permanent IPv4 neighbours of all links, as (link index, entry).
+    /// Lists the permanent IPv4 neighbor entries of all links as `(link index, entry)` pairs.
     pub(crate) async fn neighbors(&self) -> Result<Vec<(u32, Neighbor)>> {
         let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet);
-        self.collect_permanent(request.execute(), "list neighbours").await
+        self.collect_permanent(request.execute(), "list neighbors").await
     }
 
-    /// Forwarding entries of all VXLAN devices, as (link index, entry).
+    /// Lists the forwarding entries of all VXLAN devices as `(link index, entry)` pairs.
     pub(crate) async fn fdb(&self) -> Result<Vec<(u32, Neighbor)>> {
         let request = self.handle.neighbours().get().set_address_family(AddressFamily::Bridge);
         self.collect_permanent(request.execute(), "list forwarding entries").await
@@ -118,7 +118,7 @@ impl fmt::Display for Neighbor {
 }
 
 fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
-    // Entries of the forwarding database have the state NOARP|PERMANENT or PERMANENT, depending on the kernel.
+    // FDB entries have the state NOARP|PERMANENT or PERMANENT, depending on the kernel version.
     if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
         return None;
     }
@@ -143,7 +143,7 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
 fn parse_ipv4(address: &NeighbourAddress) -> Option<Ipv4Addr> {
     match address {
         NeighbourAddress::Inet(address) => Some(*address),
-        // Entries of the forwarding database have the address without its family.
+        // FDB entries do not specify the address family.
         NeighbourAddress::Other(bytes) => {
             Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes.as_slice()).ok()?))
         }

@@ -1,5 +1,5 @@
-//! Policy routes: packets with a certain mark or source address have a route of their own. Each is a rule and a route in a
-//! routing table of its own. Only rules and tables with this crate's numbers are read and changed.
+//! Policy routing by firewall mark or source address. Each policy route consists of a rule and a route in a dedicated
+//! routing table. Only the rule priorities and table IDs reserved by this crate are read or modified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,16 +16,16 @@ use super::route::Route;
 use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
-/// The first table of routes by mark. People number tables far lower by hand.
+/// Base table ID for routes selected by mark. Manually configured tables use much lower IDs.
 const MARK_TABLE_BASE: u32 = 0x5357_0000;
-/// The table of the one route by source address.
+/// Table ID for the route selected by source address.
 const SOURCE_TABLE: u32 = 0x5358_0000;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
-/// Priorities of the rules: the kernel asks them in this order, and the main table after them.
+/// Rule priorities. The kernel evaluates the rules in this order, followed by the main table.
 const PRIORITY_UNMARKED: u32 = 5000;
 const PRIORITY: u32 = 5001;
 
-// Offsets in `struct fib_rule_hdr`, its size, and numbers that the `libc` crate lacks (linux/fib_rules.h).
+// Size and field offsets of `struct fib_rule_hdr`, and constants missing from the `libc` crate (linux/fib_rules.h).
 const HEADER_LEN: usize = 12;
 const FAMILY_OFFSET: usize = 0;
 const SRC_LEN_OFFSET: usize = 2;
@@ -37,27 +37,27 @@ const FRA_FWMARK: u16 = 10;
 const FRA_TABLE: u16 = 15;
 const FRA_FWMASK: u16 = 16;
 
-/// Which packets a policy route is for.
+/// Selects the packets that a policy route applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Selector {
-    /// Packets without a mark. They are routed by the main table, without being compared with all marks first.
+    /// Unmarked packets. This rule sends them straight to the main table, skipping the per-mark rules.
     Unmarked,
-    /// Packets with this mark, which is not 0.
+    /// Packets with this nonzero mark.
     Mark(u16),
-    /// Packets from this address.
+    /// Packets with this source address.
     Source(Ipv4Addr),
 }
 
-/// Policy routes. [`Selector::Unmarked`] has no route of its own.
+/// Policy routes by selector. [`Selector::Unmarked`] has no dedicated route.
 pub(crate) type PolicyRoutes = BTreeMap<Selector, Option<Route>>;
 
 impl Links {
-    /// The policy routes of the namespace. None in place of a route means that only the rule is there.
+    /// Lists the policy routes in the namespace. A `None` value means that the rule exists without a route.
     pub(crate) async fn policy_routes(&self) -> Result<PolicyRoutes> {
         self.ns.run(|| list_here().context(|| "list policy routes".to_owned())).await?
     }
 
-    /// Adds a policy route, or replaces the route of one.
+    /// Adds a policy route, or replaces the route of an existing rule.
     pub(crate) async fn set_policy_route(
         &self,
         selector: Selector,
@@ -67,7 +67,7 @@ impl Links {
         result.context(|| format!("add policy route {selector}"))
     }
 
-    /// Deletes a policy route, if it is there.
+    /// Deletes a policy route if it exists.
     pub(crate) async fn delete_policy_route(&self, selector: Selector) -> Result<()> {
         let result = self.ns.run(move || delete_here(selector)).await?;
         result.context(|| format!("delete policy route {selector}"))
@@ -77,8 +77,8 @@ impl Links {
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unmarked => f.write_str("of no mark"),
-            Self::Mark(mark) => write!(f, "of mark {mark}"),
+            Self::Unmarked => f.write_str("for unmarked packets"),
+            Self::Mark(mark) => write!(f, "for mark {mark}"),
             Self::Source(address) => write!(f, "from {address}"),
         }
     }
@@ -93,7 +93,7 @@ impl Selector {
         }
     }
 
-    /// Writes the rule.
+    /// Encodes the rule into `body`.
     fn write(self, body: &mut Buffer) {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
@@ -123,7 +123,7 @@ impl Selector {
     }
 }
 
-/// [`Links::set_policy_route`] in the namespace of the calling thread.
+/// Blocking version of [`Links::set_policy_route`] for the calling thread's namespace.
 pub(crate) fn set_policy_route_here(selector: Selector, route: Option<Route>) -> io::Result<()> {
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
     if let Some(route) = route {
@@ -141,7 +141,7 @@ fn delete_here(selector: Selector) -> io::Result<()> {
     route::delete_on(&socket, Ipv4Net::default(), selector.table())
 }
 
-/// Adds or deletes a rule. The error `accepted` says that this was done before.
+/// Adds or deletes a rule. `ignored_errno` indicates that the change was already applied and is treated as success.
 fn change_rule(
     socket: &Socket,
     kind: u16,

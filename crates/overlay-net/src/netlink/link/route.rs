@@ -1,5 +1,5 @@
-//! IPv4 routes of the main table, in the few forms that this crate uses, as comparable values. Routes of other tables are set and
-//! read for `policy_route`.
+//! IPv4 routes in the main table as comparable values, limited to the forms that this crate uses. Also provides access
+//! to other tables for `policy_route`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,30 +19,30 @@ use super::batch::{Batch, append_message};
 use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
-/// Sequence number that marks the last message of a call.
+/// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
 const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 
-// The size of `struct rtmsg` and the offsets of its fields (linux/rtnetlink.h).
+// Size and field offsets of `struct rtmsg` (linux/rtnetlink.h).
 pub(super) const HEADER_LEN: usize = 12;
 pub(super) const FAMILY_OFFSET: usize = 0;
 pub(super) const DST_LEN_OFFSET: usize = 1;
 pub(super) const TABLE_OFFSET: usize = 4;
 pub(super) const TYPE_OFFSET: usize = 7;
 
-/// Where packets to one prefix go.
+/// Target of an IPv4 route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Route {
-    /// To neighbours on a link.
+    /// Directly connected on a link.
     Link { link: u32 },
-    /// Through a gateway that is on the link, whatever its address.
+    /// Via an on-link gateway, regardless of the gateway's subnet.
     Via { gateway: Ipv4Addr, link: u32 },
-    /// Nowhere: they are rejected at once.
+    /// Packets are rejected immediately.
     Unreachable,
 }
 
 impl Links {
-    /// Adds a route, or replaces the one to the same prefix. If both are given, the gateway `via` is on the link `dev`.
+    /// Adds or replaces the route to a prefix. If both `via` and `dev` are specified, the gateway is treated as on-link.
     pub async fn add_route(
         &self,
         to: Ipv4Net,
@@ -62,22 +62,22 @@ impl Links {
         self.put_route(to, message).await
     }
 
-    /// Adds or replaces the route to one prefix.
+    /// Adds or replaces the route to a prefix.
     pub(crate) async fn set_route(&self, to: Ipv4Net, route: Route) -> Result<()> {
         self.put_route(to, route.message(to)).await
     }
 
-    /// Adds or replaces many routes with few system calls.
+    /// Adds or replaces routes in batches.
     pub(crate) async fn set_routes(&self, routes: Vec<(Ipv4Net, Route)>) -> Result<()> {
         let operation = format!("add {} routes", routes.len());
         let batch = Batch::default().routes(routes);
         self.ns.run(move || batch.commit_here()).await?.context(|| operation)
     }
 
-    /// Deletes the route to one prefix, if it is there.
+    /// Deletes the route to a prefix if it exists.
     pub async fn delete_route(&self, to: Ipv4Net) -> Result<()> {
         let mut message = route_builder(to).scope(RouteScope::NoWhere).build();
-        // Unspecified values match any route, whoever made it.
+        // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
         let result = self.handle.route().del(message).execute().await;
@@ -87,7 +87,7 @@ impl Links {
         }
     }
 
-    /// IPv4 routes of the main table. Forms that this crate never makes are left out.
+    /// Lists the IPv4 routes in the main table, skipping forms that this crate never creates.
     pub(crate) async fn routes(&self) -> Result<BTreeMap<Ipv4Net, Route>> {
         self.ns.run(|| list_here().context(|| "list routes".to_owned())).await?
     }
@@ -113,7 +113,7 @@ impl Route {
     }
 }
 
-/// The message of a route in one of the tables.
+/// Builds the netlink message for a route in `table`.
 fn table_message(route: Route, to: Ipv4Net, table: u32) -> RouteMessage {
     let mut message = route.message(to);
     if let Ok(short_id) = u8::try_from(table) {
@@ -129,16 +129,16 @@ fn route_builder(to: Ipv4Net) -> RouteMessageBuilder<Ipv4Addr> {
     RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to.network(), to.prefix_len())
 }
 
-/// Adds or replaces routes of one table.
+/// Adds or replaces routes in `table`.
 pub(super) fn set_on(socket: &Socket, routes: &[(Ipv4Net, Route)], table: u32) -> io::Result<()> {
     let messages = routes.iter().map(|(to, route)| table_message(*route, *to, table));
     Batch::default().messages(messages).commit(socket)
 }
 
-/// Deletes the route to one prefix in one table, if it is there.
+/// Deletes the route to a prefix from `table` if it exists.
 pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<()> {
     let mut message = table_message(Route::Unreachable, to, table);
-    // Unspecified values match any route, whoever made it.
+    // Unspecified values match any route, regardless of its origin.
     message.header.protocol = RouteProtocol::Unspec;
     message.header.kind = RouteType::Unspec;
     message.header.scope = RouteScope::NoWhere;
@@ -152,14 +152,14 @@ pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<
     }
 }
 
-/// Lists routes without the netlink library, which takes five times as long for thousands of them.
+/// Lists the main-table routes. Bypasses the netlink library, which is five times slower for thousands of routes.
 fn list_here() -> io::Result<BTreeMap<Ipv4Net, Route>> {
     let routes = list_on(&Socket::open_here(SockProtocol::NetlinkRoute)?)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
     Ok(main.map(|((_, to), route)| (to, route)).collect())
 }
 
-/// Routes of all tables.
+/// Lists the routes in all tables.
 pub(super) fn list_on(socket: &Socket) -> io::Result<BTreeMap<(u32, Ipv4Net), Route>> {
     let mut routes = BTreeMap::new();
     dump_on(socket, |body| routes.extend(parse_route(body)))?;
@@ -177,15 +177,15 @@ fn dump_on(socket: &Socket, callback: impl FnMut(&[u8])) -> io::Result<()> {
     socket.receive(1, callback)
 }
 
-/// An address of the namespace, or a route of any table that leads somewhere.
+/// A local address or a unicast route from any table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HostRoute {
     pub to: Ipv4Net,
-    /// Index of the link that it leads to; none where there are several.
+    /// Index of the output link, or `None` for a multipath route.
     pub link: Option<u32>,
 }
 
-/// All such routes of the calling thread's namespace, whoever made them.
+/// Lists all local addresses and unicast routes in the calling thread's namespace, regardless of their origin.
 pub(crate) fn host_routes_here() -> io::Result<Vec<HostRoute>> {
     let mut routes = Vec::new();
     let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;

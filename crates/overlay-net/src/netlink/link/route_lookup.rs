@@ -1,4 +1,4 @@
-//! Asks the kernel which route it would take to an address, and how large a packet may be there.
+//! Queries the kernel for the route to an address and its MTU.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -11,22 +11,22 @@ use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN};
 use crate::error::{Context, Result};
 use crate::netlink::message::{Buffer, Socket, attributes};
 
-/// The metric of a route that limits its packets (linux/rtnetlink.h).
+/// Route metric that holds the MTU (linux/rtnetlink.h).
 const RTAX_MTU: u16 = 2;
 
-/// The route to one address.
+/// Result of a route lookup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResolvedRoute {
-    /// Index of the link that packets leave by.
+    /// Index of the output link.
     pub link: u32,
-    /// Largest packet in bytes, if the route itself limits it.
+    /// MTU in bytes, if the route sets one.
     pub mtu: Option<u32>,
 }
 
 impl Links {
-    /// The route that a packet to `to` takes.
+    /// Returns the route that the kernel selects for `to`.
     pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<ResolvedRoute> {
-        let lookup = move || lookup_here(to).context(|| format!("look up the route to {to}"));
+        let lookup = move || lookup_here(to).context(|| format!("look up route to {to}"));
         self.ns.run(lookup).await?
     }
 }

@@ -1,4 +1,4 @@
-//! Links, routes and neighbours in namespaces of the tests' own.
+//! Tests for links, routes and neighbor entries in temporary namespaces.
 
 use std::net::{TcpListener, TcpStream};
 
@@ -32,7 +32,7 @@ async fn bridge_connects_namespaces_and_setup_is_idempotent() {
             assert_eq!((eth0.mtu, eth0.mac, eth0.up), (1400, Some([2, 0, 0, 0, 0, 7]), true));
         }
     }
-    // The same hardware address twice would not do on one segment.
+    // MAC addresses must be unique within a segment.
     let inside = Links::open(&b).await.unwrap();
     let message = LinkUnspec::new_with_name("eth0").address(vec![2, 0, 0, 0, 0, 8]).build();
     inside.modify(message, || "set mac".to_owned()).await.unwrap();
@@ -56,7 +56,7 @@ async fn routes_and_neighbors_round_trip() {
     let mac = [2, 1, 1, 1, 1, 1];
     outside.add_vxlan("vx77", &vxlan, (mac, 1450), &inner).await.unwrap();
     let links = Links::open(&inner).await.unwrap();
-    // A namespace without any local address takes every gateway for a broadcast.
+    // Without any local address in the namespace, the kernel treats every gateway as a broadcast address.
     links.set_up("lo").await.unwrap();
     let link = links.find("vx77").await.unwrap().unwrap();
     assert_eq!((link.vxlan, link.mac, link.mtu), (Some(vxlan), Some(mac), 1450));

@@ -1,5 +1,5 @@
-//! Puts back what a container's end of its link has lost. Routes that are there and lead elsewhere are left alone: a container
-//! that may change its network has its reasons.
+//! Restores missing configuration on the container-side end of a veth pair. Existing routes with a different target are
+//! preserved, because a container with the privileges to change its network may have set them intentionally.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netlink::link::{Links, NamespaceState, Neighbor, Route, Selector};
 
-/// What a container's end of a link lacks.
+/// Configuration that is missing from the container-side end.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct MissingConfig {
     link: u32,
@@ -22,14 +22,14 @@ pub(crate) struct MissingConfig {
     gateway: bool,
     routes: Vec<(Ipv4Net, Route)>,
     policy_route: bool,
-    /// Any part of IPv6. It is lost as a whole when a link is taken down, and restored as a whole.
+    /// Whether any IPv6 configuration is missing. Bringing a link down removes all of it, so it is restored as a unit.
     ipv6: bool,
 }
 
 impl VethLink<'_> {
-    /// Compares the container's end with what was made; none when nothing is missing.
+    /// Compares the container-side end with its expected configuration. Returns `None` if it is complete.
     pub fn find_missing(&self, state: &NamespaceState) -> Option<MissingConfig> {
-        // Without this end the other one is gone too, and the network makes both anew.
+        // If this end is missing, so is its peer, and the network recreates the pair.
         let (link, up) = state.links.get(&naming::eth(self.position)).copied()?;
         let is_assigned = |address: IpAddr| state.addresses.contains(&(link, address));
         let has_neighbor = |address: IpAddr| state.neighbors.contains(&(link, address));
@@ -51,7 +51,7 @@ impl VethLink<'_> {
         (missing != MissingConfig { link, ..MissingConfig::default() }).then_some(missing)
     }
 
-    /// Finds what is missing in the container's namespace, which is pinned at `pin`, and restores it.
+    /// Detects and restores missing configuration in the container namespace pinned at `pin`.
     pub async fn repair(&self, pin: &Path, changes: &mut Changes) -> Result<()> {
         let ns = NetNs::open(pin)?;
         match self.find_missing(&Links::read_namespace(&ns).await?) {
@@ -60,7 +60,7 @@ impl VethLink<'_> {
         }
     }
 
-    /// Restores what is missing. `inner` is connected to the container's namespace.
+    /// Restores the missing configuration. `inner` is connected to the container's namespace.
     pub async fn restore(
         &self,
         inner: &Links,

@@ -1,4 +1,4 @@
-//! Running containers join networks and leave them.
+//! Tests for connecting and disconnecting running containers.
 
 use std::net::TcpStream;
 
@@ -34,7 +34,7 @@ async fn connections_survive_attach_and_detach() {
     world.container_on(0, &[1, 2, 3], 10, vec![]).await;
     assert_eq!(request_tcp(&a, (address(2, 11), 80)).await.unwrap(), "b 10.0.2.10");
     assert_eq!(request_tcp(&b, (address(3, 10), 80)).await.unwrap(), "a 10.0.3.11");
-    // The third link keeps its name when the second one is deleted.
+    // The third link keeps its name after the second is deleted.
     world.container_on(0, &[1, 3], 10, vec![]).await;
     assert_eq!(links(&a).await, ["eth0", "eth2"]);
     assert!(request_tcp(&a, (address(2, 11), 80)).await.is_err());

@@ -1,4 +1,4 @@
-//! How connections are distributed over backends, and how long silent ones last.
+//! Tests for load-balancing policies and idle timeouts.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -10,7 +10,7 @@ use crate::kernel::netns::NetNs;
 use crate::netfilter::conntrack::{Flow, Flows};
 use crate::table::{Balance, IDLE_MAX, NetworkTable, Policy};
 
-/// A silent connection is forgotten within this time, at the latest.
+/// Maximum time to wait for an idle connection to expire.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn balanced(backends: &[u8], balance: Balance) -> impl Fn(&mut NetworkTable) {
@@ -47,15 +47,15 @@ async fn source_hash_pins_client_to_backend() {
         assert_eq!(responses.len(), 1, "{responses:?} {}", ruleset(client).await);
         used.extend(responses.iter().map(|response| response[..2].to_owned()));
     }
-    assert_eq!(used.len(), 2, "all clients have the same backend");
-    // A random choice uses both, and not in turn.
+    assert_eq!(used.len(), 2, "clients should be spread across both backends");
+    // The random policy uses both backends, but not in strict alternation.
     world.apply(1, &endpoints, balanced(&[11, 12], policy(Policy::Random))).await;
     let responses = collect_responses(&clients[0], 60).await;
     let repeats = responses.windows(2).filter(|pair| pair[0] == pair[1]).count();
-    assert!((1..59).contains(&repeats), "{repeats} of 59 like the one before");
+    assert!((1..59).contains(&repeats), "{repeats} of 59 responses repeated the previous backend");
 }
 
-/// The flows of a client's port in the network's namespace on a host.
+/// Counts the conntrack entries with source port `port` in the host's network namespace.
 async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
     let (sender, receiver) = std::sync::mpsc::channel();
@@ -78,7 +78,7 @@ async fn idle_until_expired(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStr
     let port = stream.local_addr().unwrap().port();
     let start = Instant::now();
     while count_flows(&world.hosts[0], port).await > 0 {
-        assert!(start.elapsed() < TIMEOUT, "still remembered");
+        assert!(start.elapsed() < TIMEOUT, "conntrack entry should expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stream
@@ -95,7 +95,7 @@ async fn expired_connection_resets_on_client_write() {
     let mut stream = idle_until_expired(&world, &client, address(1, 5)).await;
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
-    // Without a timeout of the service, the kernel's default applies.
+    // Without a service idle timeout, the kernel default applies.
     world.apply(1, &endpoints, balanced(&[12], Balance::default())).await;
     let open = move || TcpStream::connect((address(1, 5), 80)).unwrap();
     let mut long_lived = client.run(open).await.unwrap();

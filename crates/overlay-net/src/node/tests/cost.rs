@@ -1,4 +1,4 @@
-//! A small change in a network with many services is a small change of the kernel. Times are printed, not checked.
+//! Checks that a small update to a large network causes few kernel changes. Timings are printed but not asserted.
 
 use std::time::Instant;
 
@@ -31,12 +31,12 @@ async fn adding_endpoint_to_large_network_is_incremental() {
         table.vips[7].backends.push(address);
         let start = Instant::now();
         let applied = net.apply(table.clone()).await.unwrap();
-        println!("one endpoint more: {:?}", start.elapsed());
+        println!("add one endpoint: {:?}", start.elapsed());
         assert_eq!(applied.changes, 2);
     }
     let start = Instant::now();
     assert_eq!(net.apply(table).await.unwrap().changes, 0);
-    println!("nothing to do: {:?}", start.elapsed());
+    println!("no-op apply: {:?}", start.elapsed());
     world.apply(2, &[], |_| {}).await;
     for last in 10..30 {
         let attachment = Attachment::new("net2", address(2, last));

@@ -1,4 +1,4 @@
-//! Encrypted networks work like others for containers, and nothing can be read on the wire.
+//! Tests that encrypted networks are transparent to containers and expose no plaintext on the wire.
 
 use std::net::IpAddr;
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::node::NodeNet;
 use crate::table::{Ipv6Subnet, NetworkTable};
 use crate::tunnel::Mesh;
 
-const MARKER: &str = "a word that stands out";
+const MARKER: &str = "plaintext marker string";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_network_hides_payload_on_wire() {
@@ -54,7 +54,7 @@ async fn encrypted_network_hides_payload_on_wire() {
 async fn probe_reports_mtu_plaintext_and_spoofing() {
     let world = World::new(3).await;
     world.start_tunnels().await;
-    // The third host silently drops larger packets.
+    // The third host silently drops large packets.
     let rule = "table ip narrow { chain in { type filter hook prerouting priority -300; \
                 ip length > 1300 drop; }; }";
     let limit_mtu = move || Command::new("nft").arg(rule).status().unwrap().success();

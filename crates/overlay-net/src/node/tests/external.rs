@@ -1,4 +1,4 @@
-//! Connections from containers to the outside and back: egress, published ports, host ports, sockets of resolvers.
+//! Tests for external connectivity: egress, published ports, host ports and DNS sockets.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
@@ -49,7 +49,7 @@ async fn published_port_is_reachable_on_every_node() {
     for host_index in 0..3 {
         let host = &world.hosts[host_index];
         let loopback = Ipv4Addr::LOCALHOST;
-        // A container's connection leaves its node with the address of one of the node's links.
+        // A container's connection is masqueraded to the address of one of its node's links.
         let inner = if host_index == 2 { "169.254.128." } else { "192.0.2.3" };
         for _ in 0..2 {
             for (from, to, expected_source) in [
@@ -163,7 +163,7 @@ async fn host_ports_preserve_source_and_honor_host_ip() {
     assert!(request_tcp(&a, (underlay(0), 8080)).await.unwrap().starts_with("a 169.254."));
     assert!(request_tcp(host, (Ipv4Addr::LOCALHOST, 8081)).await.unwrap().starts_with("b "));
     assert_eq!(request_tcp(client, (underlay(0), 8081)).await.unwrap(), "c 192.0.2.100");
-    // The port is freed when its container is deleted.
+    // Deleting the container releases the port.
     world.hosts[0].net.delete_sandbox("c10").await.unwrap();
     let err = request_tcp(client, (underlay(0), 8080)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
@@ -176,7 +176,7 @@ async fn reports_port_conflicts_and_ephemeral_ports() {
     let net = &world.hosts[0].net;
     serve_tcp(&world.hosts[0].ns, 7000, "process").await;
     let _a = world.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-    for (published, holder) in [(8080, "sandbox c10"), (7000, "a process of the host")] {
+    for (published, holder) in [(8080, "sandbox c10"), (7000, "a host process")] {
         let attachment = crate::Attachment::new("net1", address(1, 11));
         let ports = vec![host_port(published, 80, Protocol::Tcp)];
         let error = net.create_sandbox("c11", vec![attachment], ports).await.unwrap_err();
@@ -201,7 +201,7 @@ async fn daemon_sockets_serve_dns_inside_sandbox() {
     let a = world.container(0, 1, 10, vec![]).await;
     let (socket, listener) = world.hosts[0].net.resolver_sockets("c10").await.unwrap();
     let addr = std::net::SocketAddr::from(([127, 0, 0, 11], 53));
-    // The port is free for a server in the container.
+    // Port 53 remains available to a server in the container.
     let bound = a.run(|| std::net::UdpSocket::bind("0.0.0.0:53")).await.unwrap();
     assert!(bound.is_ok(), "{bound:?}");
     let (socket, listener) = (

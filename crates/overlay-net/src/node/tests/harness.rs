@@ -1,4 +1,5 @@
-//! Hosts in namespaces of their own on one bridge, a data plane in each, and clients and servers.
+//! Test harness: simulated hosts in separate namespaces on a shared bridge, each with a data plane, plus client and
+//! server helpers.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
@@ -19,15 +20,15 @@ use crate::table::{
 use crate::testbed::Scratch;
 use crate::tunnel::{Mesh, MeshPeer};
 
-/// How long an answer is waited for.
+/// Response timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct World {
     pub scratch: Scratch,
     pub hosts: Vec<Host>,
-    /// The namespace of the bridge that connects the hosts.
+    /// Namespace of the bridge that connects the hosts.
     pub hub: NetNs,
-    /// A machine on the wire without a data plane, at 192.0.2.100.
+    /// An external machine at 192.0.2.100 without a data plane.
     pub client: NetNs,
 }
 
@@ -42,7 +43,7 @@ impl World {
         Self::with_mtus(&vec![1500; hosts]).await
     }
 
-    /// Makes one host for each MTU of its link.
+    /// Creates one host for each link MTU in `hosts`.
     pub async fn with_mtus(hosts: &[u32]) -> Self {
         let scratch = Scratch::new();
         let hub = Links::open(&scratch.ns("hub").await).await.unwrap();
@@ -68,7 +69,7 @@ impl World {
         world
     }
 
-    /// Tells all hosts of each other, and of `strangers` as if they were nodes.
+    /// Sets every host's peers to the other hosts plus `extra_nodes`.
     pub async fn set_nodes(&self, extra_nodes: &[Ipv4Addr]) {
         for (host_index, host) in self.hosts.iter().enumerate() {
             let peers = (0..self.hosts.len()).filter(|n| *n != host_index).map(underlay);
@@ -80,7 +81,7 @@ impl World {
         }
     }
 
-    /// The table of the network as host `at` sees it; `endpoints` are (host, last octet).
+    /// Returns the network table for host `host_index`. `endpoints` contains `(host, last octet)` pairs.
     pub fn table(&self, net: u8, host_index: usize, endpoints: &[(usize, u8)]) -> NetworkTable {
         let peers: Vec<usize> = (0..self.hosts.len()).filter(|n| *n != host_index).collect();
         NetworkTable {
@@ -118,7 +119,7 @@ impl World {
         }
     }
 
-    /// Applies a network on all hosts; `change` adapts each table.
+    /// Applies a network on all hosts, calling `configure` on each table first.
     pub async fn apply(
         &self,
         net: u8,
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    /// Runs the tunnel process of each host, and gives each the keys of the others.
+    /// Starts the tunnel process on each host and distributes the keys.
     pub async fn start_tunnels(&self) {
         let secret = Secret { epoch: 1, secret: [7; 32].into() };
         let mut peers = vec![];
@@ -157,12 +158,12 @@ impl World {
         }
     }
 
-    /// A container `c<last>` on a host, in one network.
+    /// Creates container `c<last>` on one network.
     pub async fn container(&self, host: usize, net: u8, last: u8, ports: Vec<HostPort>) -> NetNs {
         self.container_on(host, &[net], last, ports).await
     }
 
-    /// A container in several networks, in this order.
+    /// Creates a container on several networks, attached in the given order.
     pub async fn container_on(
         &self,
         host: usize,
@@ -226,7 +227,7 @@ pub fn vip(net: u8, last: u8, backends: &[u8]) -> Vip {
     }
 }
 
-/// A port of every node that leads to the service 10.0.9.5 of the ingress network.
+/// Returns a routing mesh port that forwards to VIP 10.0.9.5 on the ingress network.
 pub fn published(protocol: Protocol, published: u16, target: u16) -> IngressPort {
     let vip = address(9, 5);
     IngressPort { protocol, published, target, vip, host_ip: None, local: false }
@@ -236,7 +237,7 @@ pub fn host_port(published: u16, target: u16, protocol: Protocol) -> HostPort {
     HostPort { host_ip: None, published, target, protocol }
 }
 
-/// Answers every connection, of either family, with `<tag> <address of the client>`.
+/// Responds to every IPv4 or IPv6 connection with `<tag> <client address>`.
 pub async fn serve_tcp(ns: &NetNs, port: u16, tag: &str) {
     let bind = move || {
         let listener = std::net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).unwrap();
@@ -253,7 +254,7 @@ pub async fn serve_tcp(ns: &NetNs, port: u16, tag: &str) {
     });
 }
 
-/// Answers every datagram with `<tag> <address of the client>`.
+/// Responds to every datagram with `<tag> <client address>`.
 pub async fn serve_udp(ns: &NetNs, port: u16, tag: &str) {
     let bind = move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
@@ -270,7 +271,7 @@ pub async fn serve_udp(ns: &NetNs, port: u16, tag: &str) {
     });
 }
 
-/// Connects from a namespace and returns what the server says.
+/// Connects from `ns` and returns the server's response.
 pub async fn request_tcp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<String> {
     let to = to.into();
     ns.run(move || {
@@ -289,7 +290,7 @@ pub async fn request_udp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<St
     ns.run(move || exchange(&socket)).await.unwrap()
 }
 
-/// A connected UDP socket of a namespace.
+/// Returns a connected UDP socket in `ns`.
 pub async fn udp(ns: &NetNs, to: impl Into<SocketAddr>) -> UdpSocket {
     let to = to.into();
     ns.run(move || {
@@ -309,7 +310,7 @@ pub fn exchange(socket: &UdpSocket) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
-/// Runs a tool in a namespace; its words are separated by spaces.
+/// Runs a command in `ns`. Arguments are separated by spaces.
 pub async fn run_command(ns: &NetNs, command: &str) {
     let args: Vec<String> = command.split(' ').map(str::to_owned).collect();
     let run = move || std::process::Command::new(&args[0]).args(&args[1..]).output().unwrap();
@@ -317,12 +318,12 @@ pub async fn run_command(ns: &NetNs, command: &str) {
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Whether there is such a tool.
+/// Returns whether `tool` is installed.
 pub fn is_installed(tool: &str) -> bool {
     std::process::Command::new(tool).arg("--version").output().is_ok()
 }
 
-/// The rules as the `nft` tool prints them, when it is installed.
+/// Returns the output of `nft list ruleset`, or an empty string if `nft` is not installed.
 pub async fn ruleset(ns: &NetNs) -> String {
     ns.run(|| {
         let output = std::process::Command::new("nft").args(["list", "ruleset"]).output();
@@ -332,7 +333,7 @@ pub async fn ruleset(ns: &NetNs) -> String {
     .unwrap()
 }
 
-/// Files below a directory.
+/// Lists the files under `dir` recursively.
 pub fn files(dir: &Path) -> Vec<String> {
     let mut paths = vec![];
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -345,14 +346,14 @@ pub fn files(dir: &Path) -> Vec<String> {
     paths
 }
 
-/// Sends one line over a stream kept open and reads the echo.
+/// Writes one byte to an open stream and reads the echo.
 pub fn echo(stream: &mut TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"x")?;
     stream.read_exact(&mut [0])
 }
 
-/// Echoes bytes on every connection until it ends.
+/// Runs a TCP echo server.
 pub async fn serve_echo(ns: &NetNs, port: u16) {
     let bind = move || {
         let listener = std::net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).unwrap();
@@ -370,7 +371,7 @@ pub async fn serve_echo(ns: &NetNs, port: u16) {
     });
 }
 
-/// Sends a megabyte to an echo server while reading it back, and compares.
+/// Sends 1 MiB to an echo server and verifies the echoed data.
 pub fn echo_megabyte(to: SocketAddr) -> io::Result<()> {
     let sent: Vec<u8> =
         (0..1 << 20).map(|n: u32| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -383,6 +384,6 @@ pub fn echo_megabyte(to: SocketAddr) -> io::Result<()> {
         reader.read_exact(&mut buffer).map(|()| buffer)
     });
     stream.write_all(&sent)?;
-    assert!(received.join().unwrap()? == sent, "bytes changed on the way");
+    assert!(received.join().unwrap()? == sent, "echoed data should match");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The host's own routes and firewall.
+//! Tests for host route and firewall detection.
 
 use super::harness::*;
 use crate::table::Protocol;
@@ -86,13 +86,16 @@ async fn reports_legacy_iptables_chains() {
     let host = &world.hosts[0];
     world.apply(1, &[], |_| {}).await;
     if !is_installed("iptables-legacy") {
-        return eprintln!("skipped: there is no iptables-legacy here");
+        return eprintln!("skipped: iptables-legacy is not installed");
     }
     let forward_blockers = async || host.net.chains_blocking_containers().await.unwrap();
     let input_blockers = async || host.net.chains_blocking_nodes(false).await.unwrap();
     assert!(forward_blockers().await.is_empty());
     run_command(&host.ns, "iptables-legacy -w -A FORWARD -s 10.0.0.0/8 -j DROP").await;
-    assert!(forward_blockers().await.is_empty(), "the rule is for some only");
+    assert!(
+        forward_blockers().await.is_empty(),
+        "a rule that matches only some sources should be ignored"
+    );
     run_command(&host.ns, "iptables-legacy -w -A FORWARD -j REJECT").await;
     assert_eq!(forward_blockers().await, ["iptables-legacy filter FORWARD"]);
     run_command(&host.ns, "iptables-legacy -w -I FORWARD -i su+ -j ACCEPT").await;

@@ -1,4 +1,4 @@
-//! The routing mesh: containers see the addresses of clients, whichever node these connect to.
+//! Routing mesh tests. Containers must observe the real client address regardless of the entry node.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
@@ -31,7 +31,7 @@ async fn publish(world: &World, ports: &[IngressPort]) {
     }
 }
 
-/// A connection from a port that others are open on.
+/// Connects from a fixed local address, which may be shared with other connections.
 fn connect_from(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> std::io::Result<TcpStream> {
     let (kind, none) = (SockType::Stream, SockFlag::empty());
     let fd = socket::socket(AddressFamily::Inet, kind, none, None)?;
@@ -88,7 +88,7 @@ async fn replies_reach_client_with_overlapping_address() {
     serve_tcp(&ns, 80, "web").await;
     serve_udp(&ns, 53, "dns").await;
     let links = Links::open(&world.client).await.unwrap();
-    // In the ingress network's subnet, and in that of the container's other network.
+    // One client is in the ingress subnet and one is in the container's other subnet.
     let clients = [address(9, 77), address(1, 77)];
     for client in clients {
         links.add_address("eth0", client.into(), 32).await.unwrap();
@@ -108,8 +108,7 @@ async fn replies_reach_client_with_overlapping_address() {
         let response = response.await.unwrap().unwrap();
         assert_eq!(response, format!("web {client}"), "through host {host_index}");
     }
-    // A UDP server that leaves the choice of its address to the kernel answers only clients that are in none of its other
-    // networks.
+    // A UDP server bound to the wildcard address can only reply to clients outside its other networks.
     let response = world.client.run(move || {
         let socket = UdpSocket::bind((clients[0], 0)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
@@ -189,7 +188,7 @@ async fn ingress_egress_follows_other_networks() {
     assert_eq!((tcp, udp), (expected.clone().into(), expected.into()));
     assert_eq!(request_tcp(&open, (underlay(99), 80)).await.unwrap(), "world 192.0.2.2");
     assert!(request_tcp(&closed, (underlay(99), 80)).await.is_err());
-    // Containers do not reach each other by the ingress network, but they reach published ports.
+    // Containers cannot reach each other over the ingress network, but can reach published ports.
     assert!(request_tcp(&open, (address(9, 12), 80)).await.is_err());
     for host_index in 0..2 {
         let response = request_tcp(&open, (underlay(host_index), 8080)).await.unwrap();

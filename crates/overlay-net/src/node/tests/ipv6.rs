@@ -1,4 +1,4 @@
-//! IPv6 beside IPv4, and networks that grow while containers run.
+//! Tests for dual-stack networks and for adding subnets while containers are running.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -38,10 +38,10 @@ async fn dual_stack_works_within_and_across_hosts() {
         let ipv6_response = request_tcp(from, (ipv6_address(1, 11), 80)).await.unwrap();
         assert_eq!(ipv6_response, format!("b {}", ipv6_address(1, last)));
     }
-    // Connections to an address that nobody has are rejected at once.
+    // Connections to an unassigned address are rejected immediately.
     let err = request_tcp(&a, (ipv6_address(1, 99), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
-    // No IPv6 route leads out of the network.
+    // There is no IPv6 route out of the network.
     let err = request_tcp(&a, ("2001:db8::1".parse::<Ipv6Addr>().unwrap(), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
     let mut table = world.table(1, 0, &endpoints);
@@ -82,7 +82,7 @@ async fn vips_share_backends_across_address_families() {
         let response = request_tcp(&client, (ipv6_address(1, 5), 80)).await.unwrap();
         assert_eq!(response, format!("11 {}", ipv6_address(1, 10)));
     }
-    // A container that is its own backend sees the node's address.
+    // A container that is its own backend observes the node address as the source.
     let response = request_tcp(&servers[0], (ipv6_address(1, 5), 80)).await.unwrap();
     assert_eq!(response, format!("11 {}", ipv6(1).derive_address(Ipv4Addr::new(10, 0, 1, 200))));
 }
@@ -97,10 +97,14 @@ async fn container_cannot_spoof_ipv6_source() {
     let link = links.index("eth0").await.unwrap();
     links.add_address_by_index(link, ipv6_address(1, 77).into(), 128, true).await.unwrap();
     let sources = received_from(&b, &a).await;
-    assert_eq!(sources, [ipv6_address(1, 10)], "nothing came from the other address");
+    assert_eq!(
+        sources,
+        [ipv6_address(1, 10)],
+        "datagram from the spoofed address should be dropped"
+    );
 }
 
-/// The sources of two datagrams, one from each address of `from`.
+/// Sends one datagram from each address of `from` and returns the source addresses received in `ns`.
 async fn received_from(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
     let bind = || std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 5353)).unwrap();
     let socket = ns.run(bind).await.unwrap();

@@ -1,4 +1,4 @@
-//! Restarts, repairs, deletion.
+//! Tests for restart, repair and deletion.
 
 use std::net::IpAddr;
 
@@ -32,12 +32,12 @@ async fn restarted_daemon_restores_state_without_interruption() {
     let net = world.hosts[0].net.clone();
     assert_eq!(net.sandboxes().await, ["c10", "c12"]);
     assert_eq!(net.list().await, ["net1", "net9"]);
-    // Everything works before any table is applied.
+    // Traffic flows before any table is applied.
     assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "a 192.0.2.100");
     assert_eq!(request_tcp(&world.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
     let mut table = world.table(1, 0, &[]);
     table.vips = vec![vip(1, 5, &[10])];
-    // Only the rules are set anew: this daemon does not know who has changed them.
+    // Only the rules are reapplied, because the new daemon cannot verify that they are unmodified.
     assert_eq!(net.apply(table.clone()).await.unwrap().changes, 1);
     assert_eq!(net.apply(table).await.unwrap().changes, 0);
     let same = world.container(0, 1, 10, vec![]).await;
@@ -106,10 +106,10 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
     assert_eq!(outside.list().await.unwrap().len(), before);
     assert!(net.list().await.is_empty());
     let mut remaining = files(&world.hosts[0].config.run_dir);
-    // The record of the other nodes stays: it belongs to no network.
+    // The peer list is retained because it does not belong to a network.
     remaining.retain(|file| !file.ends_with("nodes-addresses.json"));
     assert!(remaining.is_empty(), "{remaining:?}");
-    // The VNI is free again for another network.
+    // The VNI can be reused by another network.
     let mut table = world.table(1, 0, &[]);
     table.id = "another".to_owned();
     net.apply(table).await.unwrap();
@@ -148,7 +148,7 @@ async fn replaces_leftovers_from_crash() {
     assert!(!world.hosts[0].net.repair().await.is_empty());
     assert_eq!(links.find("c123").await.unwrap(), None);
     assert_eq!(request_tcp(&a, (underlay(99), 80)).await.unwrap(), "world 192.0.2.1");
-    // The next daemon removes a namespace without a record.
+    // A restarted daemon removes namespaces that have no record.
     NetNs::create(&run.join("net/sandbox/orphan")).await.unwrap();
     let restarted = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
     assert_eq!(restarted.sandboxes().await, ["c10"]);
@@ -228,7 +228,7 @@ async fn rps_mask_matches_irq_affinity() {
     let inner = NetNs::open(&world.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let read = || std::fs::read_to_string("/proc/sys/net/core/rps_default_mask");
     let Ok(rps_mask) = inner.run(read).await.unwrap() else {
-        println!("skipped: the kernel cannot (Linux 6.3 can)");
+        println!("skipped: rps_default_mask requires Linux 6.3");
         return;
     };
     let irq_affinity = std::fs::read_to_string("/proc/irq/default_smp_affinity").unwrap();

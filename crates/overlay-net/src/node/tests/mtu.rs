@@ -1,4 +1,4 @@
-//! Underlays with other MTUs than usual, and with MTUs that change.
+//! Tests for underlays with nonstandard or changing MTUs.
 
 use std::io;
 use std::net::{Ipv6Addr, TcpStream, UdpSocket};
@@ -16,7 +16,7 @@ async fn mtu(ns: &NetNs, link: &str) -> u32 {
     Links::open(ns).await.unwrap().find(link).await.unwrap().unwrap().mtu
 }
 
-/// Gives the peers the MTUs of these hosts, as managers pass them on.
+/// Sets each peer's MTU from `hosts`, as the managers would report it.
 fn with_peer_mtus(hosts: &'static [u32]) -> impl Fn(&mut NetworkTable) {
     move |table| {
         for peer in &mut table.peers {
@@ -26,7 +26,7 @@ fn with_peer_mtus(hosts: &'static [u32]) -> impl Fn(&mut NetworkTable) {
     }
 }
 
-/// Sends a datagram that may not be fragmented, and waits for it on the other side.
+/// Sends a datagram with fragmentation disabled and returns whether it was received.
 async fn send_datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize) -> bool {
     let bind = || UdpSocket::bind("[::]:7777").unwrap();
     let receiver = to.run(bind).await.unwrap();
@@ -71,7 +71,7 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
         serve_echo(&b, 80).await;
         let to = (address(1, 11), 80).into();
         a.run(move || echo_megabyte(to)).await.unwrap().unwrap();
-        // With 48 bytes of headers it has exactly the size of the MTU.
+        // With 48 bytes of headers, the packet is exactly the MTU.
         let (size, address) = (expected as usize - 48, ipv6.derive_address(address(1, 11)));
         assert!(send_datagram(&a, &b, address, size).await, "{hosts:?}");
         assert!(!send_datagram(&a, &b, address, size + 1).await, "{hosts:?}");
@@ -92,7 +92,7 @@ async fn route_mtu_limits_container_mtu() {
     let applied = world.hosts[0].net.apply(world.table(1, 0, &[])).await.unwrap();
     assert_eq!(applied.mtu, 1250);
     let other = world.hosts[1].net.apply(world.table(1, 1, &[])).await.unwrap();
-    assert_eq!(other.mtu, 1450, "its own way is as wide as its link");
+    assert_eq!(other.mtu, 1450, "the other host should use its link MTU");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,14 +107,14 @@ async fn requested_mtu_is_used_if_it_fits() {
     let err = world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap_err().to_string();
     assert_eq!(
         err,
-        "network network-1: mtu 1450 does not fit: the underlay to 192.0.2.2 carries 1450 bytes, \
-         of which VXLAN takes 50, so 1400 is the most"
+        "invalid mtu 1450 for network network-1: the underlay MTU to 192.0.2.2 is 1450 bytes \
+         and VXLAN uses 50, so the maximum is 1400"
     );
     assert!(world.hosts[0].net.list().await.is_empty());
     assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1200)).await.unwrap().mtu, 1200);
     let a = world.container(0, 1, 10, vec![]).await;
     assert_eq!(mtu(&a, "eth0").await, 1200);
-    // A network that exists keeps its MTU even if it does not fit.
+    // An existing network keeps its MTU even if it no longer fits.
     assert_eq!(world.hosts[0].net.apply(table_with_mtu(0, 1450)).await.unwrap().mtu, 1450);
 }
 
@@ -156,7 +156,7 @@ async fn mss_is_clamped_to_route_mtu() {
     serve_echo(&b, 80).await;
     let to = (address(1, 11), 80);
     let stream = a.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
-    // The MTU of 1450 bytes less the headers of IP and TCP and the timestamps.
+    // The 1450-byte MTU minus the IP header, TCP header and timestamp option.
     let segment = getsockopt(&stream, sockopt::TcpMaxSeg).unwrap();
     assert!((1390..=1410).contains(&segment), "{segment}");
 }

@@ -1,5 +1,4 @@
-//! Another program deletes or changes an object of each kind. Exactly that one is repaired, and connections that do not need it
-//! go on.
+//! Tests that repair restores exactly the object that was modified externally, without disrupting unrelated connections.
 
 use std::net::{Ipv4Addr, TcpStream};
 
@@ -11,14 +10,14 @@ use crate::naming;
 use crate::netlink::link::{Links, Neighbor, Selector};
 use crate::table::{Ipv6Subnet, NetworkTable, Protocol};
 
-/// What the other program does.
+/// An external modification.
 enum Fault {
     Shell(&'static str),
     Unpin(&'static str),
     Neighbor(Neighbor),
 }
 
-/// The namespace in which it does that.
+/// The namespace in which a fault is injected.
 #[derive(Clone, Copy)]
 enum Scope {
     Host,
@@ -36,8 +35,8 @@ const fn shell(
 
 type Case = (Scope, Fault, &'static [(ObjectKind, &'static str)]);
 
-/// 10.0.1.11 is on the other host, 10.0.1.10 is a container here; the uplink of the first network has
-/// 169.254.128.0 and .1.
+/// 10.0.1.11 is on the other host and 10.0.1.10 is a local container. The first network's uplink uses 169.254.128.0 and
+/// 169.254.128.1.
 const CASES: [Case; 24] = [
     shell(Scope::Network, "ip route del 10.0.1.11/32", &[(ObjectKind::Route, "10.0.1.11/32")]),
     shell(Scope::Network, "ip route del 10.0.1.10/32", &[(ObjectKind::Route, "10.0.1.10/32")]),
@@ -128,7 +127,7 @@ const CASES: [Case; 24] = [
     ),
 ];
 
-/// Two hosts with a container each, and a second network with a connection that needs none of the harmed objects.
+/// Two hosts with one container each, plus a connection on a second network that no fault should affect.
 struct Fixture {
     world: World,
     network: NetNs,
@@ -172,14 +171,15 @@ impl Fixture {
         }
     }
 
-    /// Repairs the first host once, and returns what was repaired.
+    /// Runs one repair pass on the first host and returns the changes.
     async fn repair(&self) -> Vec<Change> {
         let repairs = self.world.hosts[0].net.repair().await;
         repairs.into_iter().flat_map(|repair| repair.outcome.unwrap()).collect()
     }
 
     async fn assert_connectivity(&mut self, context: &str) {
-        echo(&mut self.unrelated).unwrap_or_else(|error| panic!("{context}: steady: {error}"));
+        echo(&mut self.unrelated)
+            .unwrap_or_else(|error| panic!("{context}: unrelated connection failed: {error}"));
         let response = request_tcp(&self.container, (address(1, 5), 80)).await;
         assert_eq!(response.unwrap(), "there 10.0.1.10", "{context}");
         let published = request_tcp(&self.world.client, (underlay(0), 8080)).await;
@@ -203,8 +203,8 @@ async fn sh(ns: &NetNs, command: &'static str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn repairs_only_modified_object() {
     let mut fixture = Fixture::new().await;
-    assert_eq!(fixture.repair().await, [], "nothing is wrong at first");
-    fixture.assert_connectivity("at first").await;
+    assert_eq!(fixture.repair().await, [], "initial state should need no repair");
+    fixture.assert_connectivity("initial state").await;
     for (scope, fault, repaired) in &CASES {
         let context = match fault {
             Fault::Shell(command) => (*command).to_owned(),
@@ -216,7 +216,7 @@ async fn repairs_only_modified_object() {
         let changes: Vec<_> = changes.iter().map(|c| (c.kind, c.name.as_str())).collect();
         assert_eq!(changes, *repaired, "{context}");
         fixture.assert_connectivity(&context).await;
-        assert_eq!(fixture.repair().await, [], "again after {context}");
+        assert_eq!(fixture.repair().await, [], "second repair after {context}");
     }
 }
 
@@ -244,7 +244,7 @@ async fn repairs_lost_link_and_dependent_state() {
             "{command}: {changes:?}"
         );
         fixture.assert_connectivity(&command).await;
-        assert_eq!(fixture.repair().await, [], "again after {command}");
+        assert_eq!(fixture.repair().await, [], "second repair after {command}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Frames that machines, containers and programs forge for a network that is not encrypted.
+//! Tests for frames spoofed into an unencrypted network by external machines, containers and host processes.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::time::{Duration, Instant};
@@ -9,16 +9,16 @@ use crate::node::VXLAN_PORT;
 use crate::probe::spoof;
 
 const PORT: u16 = 7777;
-/// A frame that is accepted arrives within this time.
+/// Maximum delivery time of an accepted frame.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a frame for container 10.0.1.20 on host 1, as if from container 10.0.1.10 on host 0.
+/// Sends a spoofed frame to container 10.0.1.20 on host 1 that appears to originate from host 0.
 async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
     let source = SocketAddrV4::new(node_address(1, 0), PORT);
     let node = SocketAddrV4::new(node_address(1, 1), PORT);
     let mut frame = spoof::frame(4097, source, node, b"forged");
-    // The frame is for the node, the packet in it for a container there.
+    // The frame is addressed to the node and the inner packet to one of its containers.
     let target = 8 + 14 + 16;
     frame[target..target + 4].copy_from_slice(&address(1, 20).octets());
     let header = 8 + 14;
@@ -28,7 +28,7 @@ async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
     let send = move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         socket.set_broadcast(true).unwrap();
-        // A frame that cannot be sent does not arrive either.
+        // A send error is equivalent to a dropped frame.
         drop(socket.send_to(&frame, (destination, VXLAN_PORT)));
     };
     from.run(send).await.unwrap();
@@ -50,22 +50,22 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
     let links = crate::netlink::link::Links::open(&world.hosts[1].ns).await.unwrap();
     links.add_address("eth0", other.into(), 24).await.unwrap();
     for (sender, from) in [
-        ("a machine that is no node", &world.client),
-        ("a container of another network", &remote_container),
-        ("a container on the same host", &local_container),
-        ("a program of a node", &world.hosts[0].ns),
+        ("non-cluster machine", &world.client),
+        ("container on another network", &remote_container),
+        ("container on the same host", &local_container),
+        ("host process on a node", &world.hosts[0].ns),
     ] {
         for destination in [underlay(1), other, Ipv4Addr::new(192, 0, 2, 255), Ipv4Addr::BROADCAST]
         {
             send_spoofed(from, destination).await;
             assert!(
                 !is_delivered(),
-                "{sender} gets in at {destination}: {}",
+                "frame from {sender} to {destination} should be dropped: {}",
                 ruleset(&world.hosts[1].ns).await
             );
         }
     }
-    // The same frame is accepted from a node.
+    // The same frame is accepted from a cluster node.
     world.set_nodes(&[underlay(99)]).await;
     let start = Instant::now();
     loop {
@@ -73,9 +73,9 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
         if is_delivered() {
             break;
         }
-        assert!(start.elapsed() < TIMEOUT, "a node's frame is refused");
+        assert!(start.elapsed() < TIMEOUT, "frame from a node should be accepted");
     }
-    // The route to the node's address leads elsewhere, so a frame from here has a forged source.
+    // The route to the node's address uses another link, so the frame fails the reverse path check.
     for command in [
         "ip link add elsewhere type veth peer name other-end",
         "ip link set elsewhere up",
@@ -85,11 +85,11 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
         run_command(&world.hosts[1].ns, command).await;
     }
     send_spoofed(&world.client, underlay(1)).await;
-    assert!(!is_delivered(), "a machine that is not where the node is gets in");
+    assert!(!is_delivered(), "frame from the wrong link should be dropped");
     run_command(&world.hosts[1].ns, "ip link delete elsewhere").await;
     world.set_nodes(&[]).await;
     send_spoofed(&world.client, underlay(1)).await;
-    assert!(!is_delivered(), "a machine that is no node any more gets in");
+    assert!(!is_delivered(), "frame from a removed node should be dropped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,10 +134,10 @@ async fn node_filter_updates_despite_write_failures() {
     world.set_nodes(&[underlay(99)]).await;
     let start = Instant::now();
     while !is_accepted().await {
-        assert!(start.elapsed() < TIMEOUT, "a new node is locked out");
+        assert!(start.elapsed() < TIMEOUT, "frame from a new node should be accepted");
     }
     world.set_nodes(&[]).await;
-    assert!(!is_accepted().await, "a node that was removed still gets in");
+    assert!(!is_accepted().await, "frame from a removed node should be dropped");
     world.set_nodes(&[underlay(98)]).await;
     assert_eq!(std::fs::read(&record).unwrap(), before);
     std::fs::remove_dir(&blocker).unwrap();

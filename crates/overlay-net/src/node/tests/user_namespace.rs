@@ -1,4 +1,4 @@
-//! Containers with user namespaces of their own.
+//! Tests for containers with dedicated user namespaces.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -9,13 +9,13 @@ use super::harness::*;
 use crate::node::NodeNet;
 use crate::table::{Attachment, Protocol, Sandbox};
 
-/// `NS_GET_USERNS`: the user namespace that owns another one.
+/// The ioctl that returns the user namespace that owns a namespace.
 const NS_GET_USERNS: libc::c_ulong = 0xb701;
 
-/// The number of the user namespace that owns the network namespace at `path`.
+/// Returns the inode of the user namespace that owns the network namespace at `path`.
 fn owner_inode(path: &Path) -> u64 {
     let network = File::open(path).unwrap();
-    // SAFETY: the request takes no argument, and returns a new descriptor.
+    // SAFETY: the ioctl takes no argument and returns a new file descriptor.
     let owner = unsafe {
         let fd = libc::ioctl(network.as_raw_fd(), NS_GET_USERNS);
         assert!(fd >= 0, "{}", std::io::Error::last_os_error());
@@ -47,7 +47,7 @@ async fn private_sandbox_is_owned_and_reachable() {
     serve_tcp(&inside, 80, "a").await;
     assert_eq!(request_tcp(&plain, (address(1, 11), 80)).await.unwrap(), "a 10.0.1.10");
     assert_eq!(request_tcp(&world.client, (underlay(0), 8011)).await.unwrap(), "a 192.0.2.100");
-    // The next daemon knows whose ids are whose.
+    // A restarted daemon restores the UID range assignments.
     world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
     world.apply(1, &[], |_| {}).await;
     assert_eq!(create_sandbox(&world.hosts[0].net, 11).await, a);

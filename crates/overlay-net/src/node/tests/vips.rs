@@ -1,4 +1,4 @@
-//! Containers reach each other, directly and by virtual address.
+//! Tests for container-to-container traffic, both direct and through virtual IPs.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::harness::*;
 
-/// The kernel repeats a request for a connection after one second and again after two: packets to the old backend may be lost.
+/// Allows for SYN retransmissions after one and two more seconds, because packets to the old backend may be lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,7 +27,7 @@ async fn cross_host_traffic_preserves_source_address() {
         assert_eq!(request_tcp(from, (address(1, 11), 80)).await.unwrap(), expected);
         assert_eq!(request_udp(from, (address(1, 11), 53)).await.unwrap(), expected);
     }
-    // Connections to an address that nobody has are rejected at once.
+    // Connections to an unassigned address are rejected immediately.
     let err = request_tcp(&a, (address(1, 99), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::HostUnreachable, "{err}");
 }
@@ -102,12 +102,12 @@ async fn draining_keeps_flows_and_removal_moves_them() {
     echo(&mut stream).unwrap();
     let socket = udp(&client, (address(1, 5), 53)).await;
     assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
-    // It is no backend any more, but still an endpoint: it is draining.
+    // The container is still an endpoint but no longer a backend, so it is draining.
     net.apply(serve(&world, &[12], &[(1, 11), (1, 12)])).await.unwrap();
     assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
     echo(&mut stream).unwrap();
     assert_eq!(request_udp(&client, (address(1, 5), 53)).await.unwrap(), "12 10.0.1.10");
-    // It is no endpoint any more.
+    // The endpoint is removed.
     net.apply(serve(&world, &[12], &[(1, 12)])).await.unwrap();
     assert_eq!(exchange(&socket).unwrap(), "12 10.0.1.10");
     let reset = echo(&mut stream).unwrap_err();
@@ -134,7 +134,9 @@ async fn backend_replacement_never_rejects_connections() {
         let mut connections = 0;
         while !stop.load(Ordering::Relaxed) {
             let stream = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT);
-            stream.unwrap_or_else(|error| panic!("after {connections} others: {error}"));
+            stream.unwrap_or_else(|error| {
+                panic!("connect failed after {connections} connections: {error}")
+            });
             connections += 1;
         }
         connections

@@ -1,4 +1,4 @@
-//! What differs between the services of two states of a network's rules. It is found once, for IPv4 and for IPv6.
+//! Computes the service differences between two versions of a network's rules. The result is shared by IPv4 and IPv6.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -6,15 +6,15 @@ use std::net::Ipv4Addr;
 use super::{Backends, Frontend, Services};
 use crate::map_diff::{Difference, differences};
 
-/// The difference between two states.
+/// Difference between two service maps.
 pub(super) struct Delta<'a> {
     pub services: Vec<Difference<'a, Frontend, Backends>>,
-    /// Idle timeouts of connections, in seconds.
+    /// Connection idle timeouts, in seconds.
     pub timeouts: SetDelta<u32>,
     pub backends: SetDelta<Ipv4Addr>,
 }
 
-/// Members that a set has lost and gained.
+/// Elements removed from and added to a set.
 pub(super) struct SetDelta<T> {
     pub removed: Vec<T>,
     pub added: Vec<T>,
@@ -23,7 +23,7 @@ pub(super) struct SetDelta<T> {
 impl<'a> Delta<'a> {
     pub fn between(old: &'a Services, new: &'a Services) -> Self {
         let services: Vec<_> = differences(old, new).collect();
-        // Only backends of a service that differs can be new or gone. Other services may have the same backend still.
+        // Only backends of changed services can be added or removed. An unchanged service may still use the same backend.
         let sides =
             services.iter().flat_map(|(_, previous, current)| previous.iter().chain(current));
         let affected: BTreeSet<_> = sides.flat_map(|side| &side.addresses).copied().collect();
@@ -35,7 +35,7 @@ impl<'a> Delta<'a> {
         Self { services, timeouts: SetDelta::between(&timeouts(old), &timeouts(new)), backends }
     }
 
-    /// Frontends that no client may use any more.
+    /// Returns the removed frontends.
     pub fn removed(&self) -> Vec<Frontend> {
         let removed = self.services.iter().filter(|(_, _, current)| current.is_none());
         removed.map(|(frontend, ..)| **frontend).collect()

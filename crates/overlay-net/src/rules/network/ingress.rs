@@ -1,9 +1,10 @@
-//! The rules that only the ingress network has: replies leave by the node that the request came in by, so that containers see the
-//! addresses of clients.
+//! Ingress network rules. Replies leave through the node that received the request, so containers observe the real
+//! client address.
 //!
-//! Every connection has a zone: the one of the node that sent its first frame, told by that node's hardware address, or the one
-//! of the uplink. It is the connection tracking zone of the original direction, so that equal connections (one client port, two
-//! nodes) are told apart. Replies are marked with it, and routed by the mark (`crate::network::policy_route`).
+//! Each connection is assigned a conntrack zone for its original direction: that of the uplink, or that of the node that
+//! sent the first frame, identified by MAC address. This distinguishes otherwise identical connections, such as one
+//! client port connecting through two nodes. Replies are marked with the zone and routed by that mark (see
+//! `crate::network::policy_route`).
 
 use std::net::Ipv4Addr;
 
@@ -15,21 +16,21 @@ use crate::netfilter::batch::{Batch, CT_ZONE, Data, ETHER_ADDR, Element, Hook, I
 use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
 
-/// Zone of connections from the host. The zones of nodes follow from their addresses, which are fewer.
+/// Zone for connections from the host. Node zones are derived from their addresses and are always lower.
 pub(crate) const UPLINK_ZONE: u16 = u16::MAX;
 
 const ZONES: &str = "zones";
 const INTERNAL: &str = "internal";
 
-/// Before connection tracking.
+/// Runs before conntrack.
 const ZONE: Hook =
     Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
-/// After connection tracking and before routing.
+/// Runs after conntrack and before routing.
 const MARK: Hook =
     Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_MANGLE };
 const FORWARD: Hook =
     Hook { kind: "filter", point: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_FILTER };
-/// After everything else: the mark has no meaning in other namespaces.
+/// Runs last, because the mark is meaningless in other namespaces.
 const UNMARK: Hook = Hook {
     kind: "filter",
     point: libc::NF_INET_POST_ROUTING,
@@ -41,7 +42,7 @@ pub(super) fn sets(batch: &mut Batch) {
     batch.set(INTERNAL, IPV4_ADDR, None);
 }
 
-/// `trunk` is the link to the other nodes.
+/// Adds the ingress chains. `trunk` is the link to the other nodes.
 pub(super) fn rules(batch: &mut Batch, trunk: &str) {
     batch.chain("zone", Some(ZONE));
     batch.rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
@@ -50,13 +51,13 @@ pub(super) fn rules(batch: &mut Batch, trunk: &str) {
     batch.rule("mark", &Rule::new().ct_direction_reply().mark_with_ct_zone());
     batch.chain("unmark", Some(UNMARK));
     batch.rule("unmark", &Rule::new().clear_mark());
-    // The middle of a connection that the node it came in by does not track any more.
+    // Reset mid-stream packets of connections that the entry node no longer tracks.
     let untracked = Rule::new().iifname(trunk).tcp_without_syn();
     batch.rule("prerouting", &untracked.reject_with_tcp_reset());
     batch.chain("forward", Some(FORWARD));
     let internal = Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL);
     batch.rule("forward", &internal.reject());
-    // Containers are on this network for clients from outside, not to connect to each other.
+    // The ingress network serves external clients only. Reject container-to-container connections.
     let from_container =
         Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
     batch.rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());

@@ -1,5 +1,5 @@
-//! The rules of a network's IPv6: virtual addresses lead to the same backends as with IPv4, by the IPv6 addresses that follow
-//! from theirs. They are in a table of their own family, which is changed in the same transaction.
+//! IPv6 rules for a network. Virtual IPs use the same backends as for IPv4, through their derived IPv6 addresses. The
+//! rules are in a separate `ip6` table that is updated in the same transaction.
 
 use std::net::Ipv4Addr;
 
@@ -15,11 +15,11 @@ use crate::table::{Ipv6Subnet, Policy};
 
 const ADDRESS_ADDRESS: DataType = IPV6_ADDR.concat(IPV6_ADDR);
 
-/// Before connection tracking.
+/// Runs before conntrack.
 const GUARD: Hook =
     Hook { kind: "filter", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_RAW };
 
-/// Adds the whole table without its services.
+/// Adds the entire table except for the services.
 pub(super) fn replace(batch: &mut Batch, new: &NetworkRules) {
     let Some(subnet) = new.base.ipv6 else { return };
     let node_address = new.base.node_address;
@@ -39,7 +39,7 @@ pub(super) fn replace(batch: &mut Batch, new: &NetworkRules) {
     });
 }
 
-/// Adds what turns the services of one state into those of the next.
+/// Adds the service changes in `delta`.
 pub(super) fn update(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
     batch.ipv6(|batch| {
         update_services(batch, subnet, delta);
@@ -77,7 +77,7 @@ fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
     delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
 }
 
-/// Published ports have no IPv6.
+/// Returns the VIP frontends. Published ports do not support IPv6.
 fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
     let vip = |frontend: Frontend| match frontend {
         Frontend::Vip(address) => Some((address, frontend)),
@@ -86,7 +86,7 @@ fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
     frontends.into_iter().filter_map(vip).collect()
 }
 
-/// The same rules as [`Backends::rules`] makes for IPv4.
+/// IPv6 equivalent of [`Backends::rules`].
 fn rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str) {
     let addresses = &backends.addresses;
     if addresses.is_empty() {

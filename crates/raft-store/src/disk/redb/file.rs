@@ -1,6 +1,5 @@
-//! The database's file. The disk behind its end belongs to it already, so that it can still grow when
-//! others have filled the disk. When that is used up too, a write waits for room instead of failing:
-//! what the database was told once to have failed it never tries again.
+//! Database file with space preallocated beyond its end, so that it can grow after other files have filled the disk.
+//! Once that space is exhausted, writes block instead of failing, because redb never retries after an I/O error.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -17,29 +16,29 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use swarm_disk::{DiskSpace, is_full, with_reserve};
 
-/// The file has so much of the disk at least, or an eighth of a small disk: several times what the log
-/// holds while the disk is full.
+/// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log size that is allowed on
+/// a full disk.
 const PREALLOCATE_BYTES: u64 = 64 << 20;
 const PREALLOCATE_DIVISOR: u64 = 8;
-/// A write that waits looks again after this time.
+/// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A database that is opened may have to be repaired, which writes. It waits so long for room: then whoever supervises the
-/// daemon tries again, and others may stop it meanwhile.
+/// Maximum time to wait for disk space while opening, which may run a repair that writes. After the timeout, the service
+/// manager retries, and the daemon can be stopped between attempts.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long writes wait for room, whether one does so now, and what the disk promises.
+/// Policy and status for writes on a full disk.
 #[derive(Debug, Default)]
 pub(super) struct FullDiskPolicy {
-    // How long one write may wait, milliseconds.
+    // Maximum wait per write, in milliseconds.
     max_wait_ms: AtomicU64,
     waiting: AtomicBool,
-    // The file system allocates nothing ahead.
+    // Set if the filesystem did not preallocate the requested space.
     preallocation_failed: AtomicBool,
 }
 
 impl FullDiskPolicy {
-    /// The limits while a database is opened: a write waits for room, but not for ever.
+    /// Returns the policy used while opening a database: writes wait for at most [`OPEN_TIMEOUT`].
     pub(super) fn for_open() -> Self {
         let max_wait_ms = u64::try_from(OPEN_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
         Self { max_wait_ms: max_wait_ms.into(), ..Self::default() }
@@ -57,7 +56,7 @@ impl FullDiskPolicy {
         self.preallocation_failed.load(Ordering::Acquire)
     }
 
-    /// Does `write` until the disk has had room for it. Without full_disk a full disk is an error.
+    /// Retries `write` until disk space is available. Returns the disk-full error once the maximum wait has elapsed.
     fn retry_write(
         &self,
         path: &Path,
@@ -70,7 +69,8 @@ impl FullDiskPolicy {
             let result = with_reserve(path, &mut write);
             let waiting = result.as_ref().is_err_and(is_full) && can_wait();
             if self.waiting.swap(waiting, Ordering::AcqRel) != waiting {
-                tracing::warn!(path = %path.display(), waiting, "the log waits for room on its disk");
+                tracing::warn!(path = %path.display(), waiting,
+                    "raft log write is waiting for disk space");
             }
             if !waiting {
                 return result;
@@ -83,14 +83,14 @@ impl FullDiskPolicy {
 #[derive(Debug)]
 pub(super) struct PreallocatedFile {
     backend: FileBackend,
-    // A second handle of the same file.
+    // Second handle to the same file.
     file: File,
     path: PathBuf,
     full_disk: Arc<FullDiskPolicy>,
 }
 
 impl PreallocatedFile {
-    /// Opens an existing file, or begins an empty one.
+    /// Opens the file, creating it if it does not exist.
     pub(super) fn open(path: &Path, full_disk: Arc<FullDiskPolicy>) -> Result<Self, DatabaseError> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
@@ -100,8 +100,8 @@ impl PreallocatedFile {
         Ok(opened)
     }
 
-    /// Takes as much of the disk as the file should have: of what is left there half at most, for others must write too, but
-    /// for what it had.
+    /// Preallocates space for the file. Takes at most half of the free space, so that other files can still be written,
+    /// but may always reclaim the `previous` allocation.
     fn preallocate(&self, previous: u64) {
         let Ok(space) = DiskSpace::measure(&self.path) else { return };
         let allocated = allocated_bytes(&self.path);
@@ -110,7 +110,7 @@ impl PreallocatedFile {
         while target > allocated_bytes(&self.path) {
             match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
                 Err(Errno::NOSPC | Errno::DQUOT) => target /= 2,
-                // Not every file system can do it, and some say so only by doing nothing.
+                // Some filesystems do not support `fallocate`, and some silently ignore it.
                 _ => break,
             }
         }
@@ -119,7 +119,7 @@ impl PreallocatedFile {
     }
 }
 
-/// Bytes of the disk that are the file's.
+/// Returns the number of bytes allocated to the file.
 pub(super) fn allocated_bytes(path: &Path) -> u64 {
     path.metadata().map_or(0, |file| file.blocks().saturating_mul(512))
 }
@@ -134,13 +134,13 @@ impl StorageBackend for PreallocatedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        // To say so again would give back what is behind the end, and others are quick to take it.
+        // Setting the same length would release the preallocated space to other files.
         if self.backend.len()? == len {
             return Ok(());
         }
         let previous = allocated_bytes(&self.path);
         self.full_disk.retry_write(&self.path, || self.backend.set_len(len))?;
-        // What was behind the end is given back with a cut.
+        // Truncation releases the space beyond the end of the file.
         self.preallocate(previous);
         Ok(())
     }
@@ -190,7 +190,7 @@ impl StorageBackend for PreallocatedFile {
 mod tests {
     use super::*;
 
-    /// What becomes of a write that finds room at the third try.
+    /// Runs a write that succeeds on the third attempt.
     fn write(full_disk: &FullDiskPolicy) -> io::Result<()> {
         let mut attempts = 0;
         full_disk.retry_write(Path::new("/none"), || {

@@ -1,5 +1,5 @@
-//! A file in memory that remembers the order of what was written and synced since it last was
-//! settled, and can tell what a power cut at any moment in between may leave.
+//! In-memory file that records the order of pending writes and syncs, so that it can compute the result of a power loss
+//! at any point.
 
 use std::io;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use redb::StorageBackend;
 
-/// Size of a sector, bytes: a disk writes it as a whole or not at all.
+/// Sector size in bytes. Sector writes are atomic.
 const SECTOR_SIZE: usize = 512;
-/// A database that asks for more has gone wrong.
+/// Maximum file size in bytes. Larger sizes indicate a database bug.
 const MAX_FILE_SIZE: usize = 1 << 28;
 
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ impl Operation {
         }
     }
 
-    /// Some of it, all of it, or nothing.
+    /// Applies the operation fully, partially or not at all.
     fn apply_randomly(&self, image: &mut Vec<u8>, rng: &mut StdRng) {
         match (rng.random_range(0..3), self) {
             (0, _) => {}
@@ -66,7 +66,7 @@ impl Operation {
 }
 
 impl VolatileFile {
-    /// A file of this content, all of it on disk.
+    /// Creates a file with `image` as its durable content.
     pub(crate) fn from_image(image: Vec<u8>) -> Self {
         let state = State {
             current: image.clone(),
@@ -81,7 +81,7 @@ impl VolatileFile {
         self.0.lock()
     }
 
-    /// Everything up to the last sync is there to stay.
+    /// Persists all operations up to the last sync.
     pub(crate) fn persist(&self) {
         let mut state = self.state();
         let State { durable, pending, .. } = &mut *state;
@@ -89,12 +89,12 @@ impl VolatileFile {
         pending.drain(..count).for_each(|op| op.apply(durable));
     }
 
-    /// Fails whatever is tried from now on.
+    /// Causes all further operations to fail.
     pub(crate) fn power_off(&self) {
         self.state().powered_off = true;
     }
 
-    /// What may be found if the power failed at a random moment since the last settling.
+    /// Returns the file content after a power loss at a random point since the last [`Self::persist`].
     pub(crate) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.state();
         let mut image = state.durable.clone();
@@ -110,14 +110,14 @@ impl VolatileFile {
     fn with_state<T>(&self, with_state: impl FnOnce(&mut State) -> T) -> io::Result<T> {
         let mut state = self.state();
         if state.powered_off {
-            Err(io::Error::other("the power has failed"))
+            Err(io::Error::other("simulated power loss"))
         } else {
             Ok(with_state(&mut state))
         }
     }
 }
 
-/// How many of the first `upto` steps a sync covers.
+/// Returns how many of the first `end` operations are covered by a sync.
 fn count_synced(ops: &[Operation], end: usize) -> usize {
     let last = ops[..end].iter().rposition(|op| matches!(op, Operation::Sync));
     last.map_or(0, |index| index + 1)
@@ -125,7 +125,7 @@ fn count_synced(ops: &[Operation], end: usize) -> usize {
 
 fn checked_size(value: u64) -> io::Result<usize> {
     let size = usize::try_from(value).map_err(io::Error::other)?;
-    if size > MAX_FILE_SIZE { Err(io::Error::other("the disk is full")) } else { Ok(size) }
+    if size > MAX_FILE_SIZE { Err(io::Error::other("disk is full")) } else { Ok(size) }
 }
 
 impl StorageBackend for VolatileFile {

@@ -38,7 +38,7 @@ fn archive_bytes(view: &View) -> Vec<u8> {
 
 #[tokio::test]
 async fn archive_round_trips_and_is_encrypted() {
-    // More than one chunk.
+    // Large enough to span multiple chunks.
     let view = populated_view(3, CHUNK_BYTES).await;
     let file = archive_bytes(&view);
     assert!(!file.windows(13).any(|w| w == b"correct horse"));
@@ -55,7 +55,7 @@ async fn detects_bit_flips_and_truncation() {
         let mut corrupted = file.clone();
         corrupted[position] ^= 0x10;
         assert!(read_archive(&*corrupted, &KEY).is_err(), "byte {position}");
-        assert!(read_archive(&file[..position], &KEY).is_err(), "cut at {position}");
+        assert!(read_archive(&file[..position], &KEY).is_err(), "truncated at {position}");
     }
     let longer = [&file[..], b"x"].concat();
     assert!(matches!(read_archive(&*longer, &KEY), Err(ArchiveError::Corrupted(_))));

@@ -1,8 +1,7 @@
-//! The leader's silence, as a member that follows it experiences it. Decides when that is reason for an election. Pure: time and
-//! chance are passed in.
+//! Follower-side election timer. The caller supplies the current time and the random jitter.
 //!
-//! Silence counts only as far as this member was awake to hear: one that got no processor for two seconds has missed two seconds
-//! of heartbeats, and knows nothing of its leader.
+//! Only time during which this member was running is counted. A member that was not scheduled for two seconds could not
+//! receive heartbeats, so that time is no evidence of a leader failure.
 
 use std::time::Duration;
 
@@ -10,23 +9,23 @@ use tokio::time::Instant;
 
 use super::timeouts::Timeouts;
 
-/// What a member knows of its leader's silence.
+/// Election timer state of a follower.
 pub(super) struct FollowerTimer {
     timeouts: Timeouts,
-    /// As the leader asked for it last.
+    /// Election timeout most recently requested by the leader.
     election_timeout: Duration,
-    /// Whether there is a leader that was not given up yet.
+    /// Whether a leader is known and has not timed out.
     has_leader: bool,
-    /// Elections that it has called since it heard of a leader.
+    /// Number of elections started since the last leader contact.
     attempts: u32,
-    /// Its own place between the shortest silence and the longest, from 0 to 1.
+    /// Position between the minimum and maximum timeout, from 0 to 1.
     jitter: f64,
     elapsed: Duration,
     last_tick: Instant,
 }
 
 impl FollowerTimer {
-    /// That of a member which has heard of no leader yet.
+    /// Creates the timer for a member without a known leader.
     pub(super) fn new(timeouts: Timeouts, now: Instant, jitter: f64) -> Self {
         Self {
             timeouts,
@@ -39,7 +38,7 @@ impl FollowerTimer {
         }
     }
 
-    /// The leader has said something, and perhaps how patient its followers are to be.
+    /// Records contact from the leader, optionally with a requested election timeout.
     pub(super) fn record_contact(&mut self, now: Instant, election_timeout: Option<Duration>) {
         if let Some(requested) = election_timeout {
             self.election_timeout = self.timeouts.election_timeout(requested);
@@ -48,7 +47,7 @@ impl FollowerTimer {
         self.restart(now);
     }
 
-    /// This member has voted for another, or leads no more: somebody else has time to win.
+    /// Restarts the timer after voting for another candidate or stepping down, so that the candidate has time to win.
     pub(super) fn clear_leader(&mut self, now: Instant) {
         self.has_leader = false;
         self.restart(now);
@@ -59,7 +58,7 @@ impl FollowerTimer {
         self.last_tick = now;
     }
 
-    /// Whether to call an election now. `draw` is for the next one.
+    /// Advances the timer and returns whether to start an election. `jitter` generates the jitter for the next timeout.
     pub(super) fn is_expired(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
         self.elapsed += self.active_time(now);
         self.last_tick = now;
@@ -71,12 +70,12 @@ impl FollowerTimer {
         is_expired
     }
 
-    /// When to look again.
+    /// Returns the delay until the next tick.
     pub(super) fn next_tick(&self) -> Duration {
         self.limit().saturating_sub(self.elapsed).min(self.timeouts.heartbeat)
     }
 
-    /// Whether this member still counts on its leader, and votes for nobody else.
+    /// Returns whether the leader is considered alive, in which case other candidates are rejected.
     pub(super) fn has_live_leader(&self, now: Instant) -> bool {
         self.has_leader
             && self.elapsed + self.active_time(now) < Timeouts::sticky_period(self.election_timeout)
@@ -94,7 +93,7 @@ impl FollowerTimer {
         }
     }
 
-    /// How much of the time since the last look this member would have heard its leader in.
+    /// Returns the part of the time since the last tick during which this member could receive heartbeats.
     fn active_time(&self, now: Instant) -> Duration {
         (now - self.last_tick).min(self.timeouts.heartbeat * 2)
     }
@@ -113,7 +112,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// When it calls an election after its leader's last word, if it wakes `late` each time. In the middle of its range.
+    /// Returns the time from the last leader contact to the next election, with a jitter of 0.5 and every wakeup delayed
+    /// by `wakeup_delay`.
     fn time_to_election(
         follower: &mut FollowerTimer,
         last_contact: Instant,
@@ -139,10 +139,10 @@ mod tests {
         let now = Instant::now();
         let mut follower = new_follower(now);
         assert_eq!(time_to_election(&mut follower, now, Duration::ZERO), millis(1250));
-        // It got no majority: soon another.
+        // The first election failed, so the next one follows quickly.
         let next = now + millis(1250);
         assert_eq!(time_to_election(&mut follower, next, Duration::ZERO), millis(500));
-        // On a machine where votes take that long, more time is what helps.
+        // Back off, because votes may be slow on this machine.
         let next = next + millis(500);
         assert_eq!(time_to_election(&mut follower, next, Duration::ZERO), millis(1000));
     }
@@ -155,7 +155,7 @@ mod tests {
         assert!(!follower.is_expired(resumed_at, || 0.5));
         assert!(
             follower.has_live_leader(resumed_at),
-            "nor does it vote for another that slept as well"
+            "should not vote for another suspended member"
         );
     }
 

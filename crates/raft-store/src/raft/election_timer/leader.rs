@@ -1,5 +1,5 @@
-//! How long a leader waits for a majority to answer its heartbeats, and what follows from it: for how much patience it asks, and
-//! when it lets others lead. Pure: time is passed in.
+//! Leader-side timer. Tracks quorum heartbeat latency to derive the requested election timeout and to pause heartbeats
+//! after quorum loss. The caller supplies the current time.
 
 use std::time::Duration;
 
@@ -7,37 +7,38 @@ use tokio::time::Instant;
 
 use super::timeouts::Timeouts;
 
-/// A leader asks to be missed for no less than so many times the longest that it waited lately.
+/// The requested election timeout is at least this multiple of the highest recent latency.
 const LATENCY_FACTOR: u32 = 3;
-/// Waits are forgotten after once to twice this time.
+/// Length of a latency window. Samples expire after one to two windows.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// What a leader knows of the answers to its heartbeats.
+/// Heartbeat latency statistics of a leader.
 pub(super) struct LeaderTimer {
     timeouts: Timeouts,
-    /// How old the newest heartbeat that a majority has answered was at the last look.
+    /// Age of the newest quorum-acknowledged heartbeat at the last tick.
     ack_age: Duration,
     last_tick: Instant,
-    /// The longest wait that ended in the present time of memory, and in the one before.
+    /// Highest latency in the current and the previous window.
     max_latency: [Duration; 2],
     window_start: Instant,
 }
 
 impl LeaderTimer {
-    /// Those of a leader that was just elected. It begins with the patience that its followers have.
+    /// Creates the timer for a newly elected leader, starting with the followers' current election timeout.
     pub(super) fn new(timeouts: Timeouts, now: Instant, election_timeout: Duration) -> Self {
         let max_latency = [election_timeout / LATENCY_FACTOR, Duration::ZERO];
         Self { timeouts, ack_age: Duration::ZERO, last_tick: now, max_latency, window_start: now }
     }
 
-    /// Takes in how long ago the newest heartbeat was sent that a majority has answered; `None`: it has answered none yet.
+    /// Records the age of the newest quorum-acknowledged heartbeat, or `None` if no heartbeat was acknowledged yet.
     pub(super) fn tick(&mut self, now: Instant, ack_age: Option<Duration>) {
         if now - self.window_start >= WINDOW {
             self.max_latency = [Duration::ZERO, self.max_latency[0]];
             self.window_start = now;
         }
         let ack_age = ack_age.unwrap_or_else(|| self.current_ack_age(now));
-        // It grows until an answer comes. A majority that was away for longer than anybody would have waited was lost, not slow.
+        // The age grows until an acknowledgment arrives. A gap above the maximum timeout is an outage and is not
+        // recorded as latency.
         if ack_age < self.ack_age && self.ack_age <= self.timeouts.max_timeout() {
             self.max_latency[0] = self.max_latency[0].max(self.ack_age);
         }
@@ -45,26 +46,27 @@ impl LeaderTimer {
         self.last_tick = now;
     }
 
-    /// The patience that it asks of its followers.
+    /// Returns the election timeout to request from followers.
     pub(super) fn election_timeout(&self) -> Duration {
         self.timeouts
             .election_timeout(self.max_latency[0].max(self.max_latency[1]) * LATENCY_FACTOR)
     }
 
-    /// Whether its followers are sure to follow it still.
+    /// Returns whether a quorum is still guaranteed to reject other candidates.
     pub(super) fn has_quorum_lease(&self, now: Instant) -> bool {
         self.current_ack_age(now) < Timeouts::sticky_period(self.election_timeout())
     }
 
-    /// Whether it keeps silent. Whom a leader without a majority still reaches may be needed to elect another, and votes for
-    /// nobody while it hears a leader. So it is silent for the length of an election, tries again for as long, and so on.
+    /// Returns whether heartbeats are paused. After quorum loss, the followers that are still reachable may be needed to
+    /// elect a new leader, but they do not vote while they receive heartbeats. The leader therefore alternates between
+    /// pausing and sending, for one election timeout each.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
         let period = self.timeouts.with_jitter(self.election_timeout(), 1.0);
         let periods = self.current_ack_age(now).as_nanos() / period.as_nanos().max(1);
         periods % 2 == 1
     }
 
-    /// For how long it has been waiting for a majority.
+    /// Returns the current age of the newest quorum-acknowledged heartbeat.
     fn current_ack_age(&self, now: Instant) -> Duration {
         self.ack_age + (now - self.last_tick)
     }
@@ -83,8 +85,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Leads for this number of seconds, and is answered that long after each heartbeat; a heartbeat is sent when the one
-    /// before was answered. Returns when that was.
+    /// Simulates `seconds` of leadership with the specified heartbeat latency and one heartbeat in flight at a time.
+    /// Returns the end time.
     fn run_leader(
         leader: &mut LeaderTimer,
         from: Instant,
@@ -116,7 +118,7 @@ mod tests {
         let requested = leader.election_timeout();
         assert!(requested >= millis(1500), "{requested:?}");
         let now = run_leader(&mut leader, now, 45, 20);
-        assert_eq!(leader.election_timeout(), requested, "it may happen again");
+        assert_eq!(leader.election_timeout(), requested, "timeout should remain raised");
         run_leader(&mut leader, now, 100, 20);
         assert_eq!(leader.election_timeout(), TIMEOUTS.election.0);
     }

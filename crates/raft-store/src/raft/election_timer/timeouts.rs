@@ -1,50 +1,50 @@
-//! How long a group waits for its leader: the times of one that keeps up, and how far they stretch for one that does not.
+//! Base heartbeat and election timeouts, and the limits for extending them under load.
 
 use std::time::Duration;
 
-/// What a leader may ask for at most, as a multiple of the usual.
+/// Maximum election timeout, as a multiple of the base timeout.
 const MAX_TIMEOUT_FACTOR: u32 = 4;
-/// How often the time between elections doubles that nobody wins.
+/// Maximum number of times that the delay between failed elections doubles.
 const MAX_BACKOFF_EXPONENT: u32 = 2;
 
-/// The times of a group that keeps up.
+/// Base timeouts of a healthy group.
 ///
-/// **Patience** is the shortest silence of a leader after which anybody calls an election. The longest is longer by the same
-/// share as in `election`, and members draw their own between the two, so that they seldom stand at once.
+/// The election timeout is the minimum time without leader contact before a member starts an election. The upper bound
+/// scales with the same ratio as in `election`. Each member picks a random value between the two to avoid split votes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
-    /// Between two heartbeats of a leader.
+    /// Interval between heartbeats.
     pub(crate) heartbeat: Duration,
-    /// The usual patience, and the longest silence that goes with it.
+    /// Lower and upper bound of the base election timeout.
     pub(crate) election: (Duration, Duration),
 }
 
 impl Timeouts {
-    /// The patience of a group whose leader asked for `wanted`.
+    /// Clamps a requested election timeout to the allowed range.
     pub(crate) fn election_timeout(&self, requested: Duration) -> Duration {
         requested.clamp(self.election.0, self.max_timeout())
     }
 
-    /// No leader gets more patience.
+    /// Returns the maximum election timeout that a leader can request.
     pub(crate) fn max_timeout(&self) -> Duration {
         self.election.0 * MAX_TIMEOUT_FACTOR
     }
 
-    /// The silence that belongs to a draw from 0 to 1.
+    /// Returns the randomized timeout for a `jitter` between 0 and 1.
     pub(crate) fn with_jitter(&self, election_timeout: Duration, jitter: f64) -> Duration {
         let (min, max) = self.election;
         let spread = max.as_secs_f64() / min.as_secs_f64() - 1.0;
         election_timeout.mul_f64(1.0 + spread * jitter)
     }
 
-    /// How long a member that has called so many elections in vain waits for the last one, before it calls another.
+    /// Returns the delay before the next election after `attempts` failed elections.
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
         let (min, max) = (self.election.0 / 4, self.election.1 / 2);
         let first = min + max.saturating_sub(min).mul_f64(jitter);
         first * (1 << attempts.saturating_sub(1).min(MAX_BACKOFF_EXPONENT))
     }
 
-    /// For so long after its last word a leader is sure of its followers: they vote for nobody else.
+    /// Returns the time after the last leader contact during which followers reject other candidates.
     pub(crate) fn sticky_period(election_timeout: Duration) -> Duration {
         election_timeout * 3 / 4
     }

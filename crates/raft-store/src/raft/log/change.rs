@@ -1,4 +1,4 @@
-//! A change of the log other than an append, before it is sealed.
+//! Log modifications other than appends, before encryption.
 
 use std::io;
 

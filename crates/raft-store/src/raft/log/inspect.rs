@@ -1,4 +1,4 @@
-//! A look at what the log holds, for simulations.
+//! Log inspection for simulations.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -7,7 +7,7 @@ use openraft::EntryPayload;
 use super::Log;
 use crate::raft::{Entry, LogId, Vote};
 
-/// Positions in a log, and the vote beside it.
+/// Log positions and the current vote.
 pub(crate) struct LogPositions {
     pub(crate) vote: Option<Vote>,
     pub(crate) last: Option<LogId>,
@@ -22,7 +22,7 @@ impl Log {
         LogPositions { vote, last, purged: tail.purged, committed: tail.committed }
     }
 
-    /// Where each cached entry from this index on lies, and a number that tells it from others.
+    /// Returns the log ID and content digest of each cached entry starting at `index`.
     pub(crate) fn entries_from(&self, index: u64) -> Vec<(LogId, u64)> {
         let tail = self.0.tail();
         tail.entries.range(index..).map(|(_, entry)| (entry.log_id, digest(entry))).collect()

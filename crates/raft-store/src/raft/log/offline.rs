@@ -1,4 +1,4 @@
-//! The log of a replica that does not run, read from end to end.
+//! Sequential access to the log of a stopped replica.
 
 use std::io;
 
@@ -11,16 +11,16 @@ use crate::raft::wire::{Identity, Position, VoteRecord};
 use crate::raft::{Entry, Vote};
 use prost::Message;
 
-/// The named records of a log.
+/// Values of a log's named records.
 pub(crate) struct LogMetadata {
     pub(crate) identity: Option<Identity>,
     pub(crate) term: u64,
-    /// Index of the last entry known to be committed; what was committed last may not be noted yet.
+    /// Last persisted commit index, which may be behind the actual commit index.
     pub(crate) committed: u64,
     pub(crate) purged: u64,
 }
 
-/// Reads the marks. Blocking.
+/// Reads the named records. Blocking.
 pub(crate) fn read_metadata(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<LogMetadata> {
     let index = |name| {
         Ok::<_, io::Error>(read_named::<Position>(backend, sealer, name)?.map_or(0, |p| p.index))
@@ -33,7 +33,7 @@ pub(crate) fn read_metadata(backend: &dyn LogBackend, sealer: &Sealer) -> io::Re
     })
 }
 
-/// Gives each entry from `from` on to `take`, in order and without gaps. Blocking.
+/// Calls `visit` for each entry starting at `from`, in order. Fails if the log has a gap. Blocking.
 pub(crate) fn scan(
     backend: &dyn LogBackend,
     sealer: &Sealer,
@@ -57,7 +57,7 @@ pub(crate) fn scan(
     }
 }
 
-/// Begins an empty log: whose it is, and the vote that keeps it from going back to an earlier term.
+/// Initializes an empty log with its identity and a vote that prevents a return to an earlier term.
 pub(crate) fn initialize(
     backend: &dyn LogBackend,
     sealer: &Sealer,

@@ -1,8 +1,8 @@
-//! How large the entries of the log are, oldest first: for the bound on what it takes on disk.
+//! Entry size tracking, used to bound the disk usage of the log.
 
 use std::collections::VecDeque;
 
-/// Sizes in bytes of the entries that are there, which follow each other without gaps.
+/// Sizes in bytes of consecutive log entries, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct EntrySizes {
     first: u64,
@@ -10,7 +10,7 @@ pub(super) struct EntrySizes {
 }
 
 impl EntrySizes {
-    /// Of a log whose first entry is, or will be, at `first`.
+    /// Creates an empty list for a log that starts at index `first`.
     pub(super) fn starting_at(first: u64) -> Self {
         Self { first, sizes: VecDeque::new() }
     }
@@ -19,7 +19,7 @@ impl EntrySizes {
         usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX)
     }
 
-    /// An entry was appended; those from this index on are no more.
+    /// Records an appended entry, discarding any entries at or after `index`.
     pub(super) fn push(&mut self, index: u64, size: usize) {
         self.truncate(index);
         self.sizes.push_back(size);
@@ -35,13 +35,13 @@ impl EntrySizes {
         self.first = self.first.max(last + 1);
     }
 
-    /// Bytes of all entries behind this index.
+    /// Returns the total size of the entries after `index`.
     pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
         let skipped = index.map_or(0, |index| self.offset(index + 1));
         self.sizes.iter().skip(skipped).map(|size| *size as u64).sum()
     }
 
-    /// The last entry that must go for no more than `bytes` to be left, if any must.
+    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
     pub(super) fn purge_index(&self, bytes: u64) -> Option<u64> {
         let mut remaining = bytes;
         for (offset, size) in self.sizes.iter().enumerate().rev() {

@@ -1,5 +1,4 @@
-//! The log's writer: a thread of its own, because writing blocks, that turns all that waits into
-//! one batch.
+//! Log writer. Runs blocking writes on a dedicated thread and combines queued jobs into batches.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -17,20 +16,19 @@ use crate::disk::platform::Platform;
 use crate::raft::wire::{EntryRecord, Position};
 use crate::raft::{Entry, Types};
 
-/// Jobs in one batch: bounds how long the first of them waits for the fsync.
+/// Maximum number of jobs per batch, which bounds the latency of the first job.
 const MAX_BATCH_JOBS: usize = 1024;
 
-/// Work for the writer, done in order.
+/// Job for the writer. Jobs are processed in order.
 pub(super) enum Job {
     Append(Vec<Entry>, IOFlushed<Types>),
     Change(Vec<Change>, oneshot::Sender<io::Result<()>>),
-    /// Seals anew what lies under earlier data keys: the entries from this index on, some at a
-    /// time. Answers where to go on.
+    /// Re-encrypts one batch of entries starting at this index. Responds with the index at which to continue.
     Reseal(u64, oneshot::Sender<io::Result<Option<u64>>>),
     Stop(oneshot::Sender<()>),
 }
 
-/// The callers that are told when a batch is on disk.
+/// Callback to notify once a batch is durable.
 enum Waiter {
     Append(IOFlushed<Types>),
     Change(oneshot::Sender<io::Result<()>>),
@@ -40,7 +38,7 @@ impl Waiter {
     fn notify(self, result: io::Result<()>) {
         match self {
             Waiter::Append(callback) => callback.io_completed(result),
-            // The caller may have gone away.
+            // The caller may have stopped waiting.
             Waiter::Change(done) => drop(done.send(result)),
         }
     }
@@ -49,17 +47,15 @@ impl Waiter {
 pub(super) struct Writer {
     shared: Weak<Shared>,
     backend: Arc<dyn LogBackend>,
-    // After one failed write the state of the disk is unknown: nothing is written or acknowledged
-    // any more.
+    // First write error. The disk state is unknown after a failure, so all later writes fail too.
     failed: Option<(io::ErrorKind, String)>,
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // The database panics at some kinds of damage. Whoever waits for the writer then waits in
-        // vain.
+        // redb panics on some kinds of corruption. Report the failure, so that callers do not wait forever.
         if std::thread::panicking() {
-            let message = format!("{}: its writer has died", self.backend.path().display());
+            let message = format!("{}: log writer panicked", self.backend.path().display());
             self.fail(&io::Error::other(message));
         }
     }
@@ -70,14 +66,14 @@ struct Batch {
     writes: Vec<Write>,
     waiters: Vec<Waiter>,
     last: Option<u64>,
-    /// What comes after this batch, and ends it.
+    /// Action that closes the batch and runs after it is written.
     next_action: Option<NextAction>,
-    /// Why it is not whole.
+    /// Error that prevented the batch from being fully encrypted.
     seal_error: Option<io::Error>,
 }
 
 impl Batch {
-    /// Bytes of its records.
+    /// Returns the total size of the records in bytes.
     #[cfg(feature = "simulation")]
     fn bytes(&self) -> usize {
         let size = |write: &Write| match write {
@@ -115,13 +111,13 @@ impl Writer {
     }
 
     fn run(mut self, mut queue: UnboundedReceiver<Job>) {
-        // The queue ends when the last copy of the log is dropped.
+        // The queue closes when the last log handle is dropped.
         while let Some(first) = queue.blocking_recv() {
             let mut batch = self.collect_batch(first, &mut queue);
             let result = self.write(&mut batch);
             match self.finish(batch, &result) {
                 None => {}
-                // The caller may have gone away.
+                // The caller may have stopped waiting.
                 Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
                 Some(NextAction::Stop(done)) => {
                     drop(self);
@@ -157,7 +153,7 @@ impl Writer {
         }
     }
 
-    /// All that waits, as one batch.
+    /// Collects the queued jobs into one batch.
     fn collect_batch(&self, first: Job, queue: &mut UnboundedReceiver<Job>) -> Batch {
         let mut batch = Batch::default();
         let mut sealed = self.add(&mut batch, first);
@@ -214,7 +210,7 @@ impl Writer {
         }
     }
 
-    /// Tells everybody; what comes next.
+    /// Notifies all waiters and returns the next action.
     fn finish(&mut self, batch: Batch, result: &io::Result<()>) -> Option<NextAction> {
         match result {
             Ok(()) => self.mark_durable(batch.last),

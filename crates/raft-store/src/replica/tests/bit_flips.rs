@@ -1,4 +1,4 @@
-//! Every byte of a small log and snapshot flipped in turn: detected or harmless, never served wrong.
+//! Bit flip tests for a small log and snapshot. Every flip must be detected or harmless, and must never return wrong data.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,11 +22,11 @@ use crate::tables::state::State;
 const PAGE_SIZE: usize = 4096;
 const SECTOR_SIZE: usize = 512;
 
-/// A file with one bit flipped; what is written to it lies over it.
+/// Storage with one flipped bit. Writes are stored in an overlay.
 #[derive(Debug)]
 struct FlippedFile {
     original: Arc<Vec<u8>>,
-    /// Byte and bit.
+    /// Byte offset and bit index.
     flip: Option<(usize, u8)>,
     overlay: Mutex<BTreeMap<usize, Vec<u8>>>,
     length: AtomicUsize,
@@ -53,7 +53,7 @@ impl FlippedFile {
     }
 }
 
-/// The parts of pages that a range covers: page, where in it, and where in the range.
+/// Splits a byte range by page. Yields the page number, the range within the page and the offset within the input range.
 fn page_ranges(offset: usize, length: usize) -> impl Iterator<Item = (usize, Range<usize>, usize)> {
     let end = offset + length;
     (offset / PAGE_SIZE..end.div_ceil(PAGE_SIZE)).map(move |page| {
@@ -84,9 +84,9 @@ impl StorageBackend for FlippedFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let length = usize::try_from(length).unwrap();
-        // A damaged file may ask for anything.
+        // A corrupted file may request an arbitrary length.
         if length > 1 << 28 {
-            return Err(io::Error::other("the disk is full"));
+            return Err(io::Error::other("disk is full"));
         }
         self.length.store(length, Ordering::Relaxed);
         Ok(())
@@ -108,8 +108,8 @@ impl StorageBackend for FlippedFile {
     }
 }
 
-/// Where to flip: every byte of every sector that holds anything, and one byte of all others; of
-/// those in pages that were written to also every byte, if `SWARM_CRASH_CYCLES` is set.
+/// Returns the offsets to flip: every byte of nonzero sectors and one byte of each other sector. If `SWARM_CRASH_CYCLES`
+/// is set, uses pages instead of sectors.
 fn positions(original: &[u8]) -> Vec<usize> {
     let exhaustive = std::env::var_os("SWARM_CRASH_CYCLES").is_some();
     let size = if exhaustive { PAGE_SIZE } else { SECTOR_SIZE };
@@ -126,7 +126,7 @@ fn sealer() -> Arc<Sealer> {
     Arc::new(Sealer::new(&KEY.into()).unwrap())
 }
 
-/// The file of a log of a few entries.
+/// Returns the database file of a log with a few entries.
 async fn small_log(sealer: &Arc<Sealer>) -> Vec<u8> {
     let disk = MemoryDisk::new(Vec::new(), u64::MAX);
     let backend = Arc::new(Redb::with_storage(disk.clone()).unwrap());
@@ -139,7 +139,7 @@ async fn small_log(sealer: &Arc<Sealer>) -> Vec<u8> {
         Entry { log_id, payload: EntryPayload::Normal(command) }
     };
     log.append((0..6).map(entry), IOFlushed::noop()).await.unwrap();
-    // Comes after it, and is waited for.
+    // This write is ordered after the append, so awaiting it also flushes the entries.
     log.set_identity(&Identity { raft_id: 1, node_id: "m1".into() }).await.unwrap();
     log.close().await;
     disk.synced()
@@ -178,7 +178,7 @@ async fn log_bit_flips_are_detected_or_harmless() {
     let expected = read_log(FlippedFile::new(&original, None), &sealer).unwrap();
     assert_eq!(expected.0.len(), 6);
     let positions = positions(&original);
-    // The database panics at some kinds of damage, which is to find it: that needs no report each.
+    // redb panics on some kinds of corruption, which is treated as detection. Suppress the panic output.
     let panic_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let halves = positions.split_at(positions.len() / 2);
@@ -191,10 +191,10 @@ async fn log_bit_flips_are_detected_or_harmless() {
     assert_eq!(
         [&first.undetected[..], &second.undetected[..]].concat(),
         [0_usize; 0],
-        "served wrong"
+        "flips returned wrong data"
     );
     let (detected, harmless) = (first.detected + second.detected, first.harmless + second.harmless);
-    println!("log of {} bytes: {detected} flips found, {harmless} harmless", original.len());
+    println!("log of {} bytes: {detected} flips detected, {harmless} harmless", original.len());
     assert!(detected > 0);
 }
 
@@ -214,13 +214,13 @@ fn snapshot_bit_flips_and_truncation_are_detected() {
         let mut corrupted = original.clone();
         corrupted[position] ^= 1 << (position % 8);
         std::fs::write(&path, &corrupted).unwrap();
-        assert!(file.read().is_err(), "a flip at {position} was not found");
+        assert!(file.read().is_err(), "bit flip at {position} was not detected");
         std::fs::write(&path, &original[..position]).unwrap();
-        assert!(file.read().is_err(), "a cut at {position} was not found");
+        assert!(file.read().is_err(), "truncation at {position} was not detected");
     }
     std::fs::write(&path, &original).unwrap();
-    // What a cut leaves of the next one does not count.
+    // A partially written temporary file is ignored.
     std::fs::write(dir.path().join("snapshot.part"), &original[..original.len() / 2]).unwrap();
     assert_eq!(file.read().unwrap().unwrap().1.request("r1"), Some(3));
-    println!("snapshot of {} bytes: every flip and every cut found", original.len());
+    println!("snapshot of {} bytes: all flips and truncations detected", original.len());
 }

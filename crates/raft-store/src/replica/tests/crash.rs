@@ -1,4 +1,4 @@
-//! A process killed at random moments under load: what it acknowledged is there when it is opened again.
+//! Crash tests: kill a process at random times under load and verify that acknowledged writes survive.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -11,17 +11,17 @@ use super::*;
 
 const DIR_ENV: &str = "SWARM_RAFT_STORE_CRASH_DIR";
 const BACKEND_ENV: &str = "SWARM_RAFT_STORE_CRASH_BACKEND";
-/// Writers side by side in the process that is killed.
+/// Number of concurrent writers in the child process.
 const WRITERS: usize = 6;
-/// How many cycles a test run makes; `cargo xtask crash` asks for more.
+/// Default number of crash cycles. `cargo xtask crash` runs more.
 const CYCLES: u64 = 100;
-/// Stores that are crashed side by side: most of a cycle is waiting.
+/// Number of stores tested in parallel, because a cycle mostly waits.
 const LANES: u64 = 4;
-/// Early kills hit the start of the process and its recovery, late ones come after a first write.
+/// Kill delays in milliseconds. Early kills hit startup and recovery; late kills follow the first write.
 const EARLY_MS: std::ops::Range<u64> = 0..160;
 const LATE_MS: std::ops::Range<u64> = 0..40;
 
-/// How often to crash, and what the moments are drawn from.
+/// Returns the number of crash cycles and the seeded random number generator.
 pub(super) fn crash_params(default_cycles: u64) -> (u64, StdRng) {
     let number = |name: &str| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
     let scale = |total: u64| total * default_cycles / CYCLES;
@@ -29,7 +29,7 @@ pub(super) fn crash_params(default_cycles: u64) -> (u64, StdRng) {
     (cycles, StdRng::seed_from_u64(number("SWARM_CRASH_SEED").unwrap_or(1)))
 }
 
-/// Killed and reaped also when the test fails.
+/// Child process that is killed and reaped on drop, even if the test fails.
 struct ChildGuard(Child);
 
 impl Drop for ChildGuard {
@@ -45,20 +45,20 @@ fn counter(replica: &Replica, name: &str) -> u64 {
     object.map_or(0, |s| u64::from_be_bytes(s.spec.as_ref().unwrap().data[..8].try_into().unwrap()))
 }
 
-/// How far a writer came. What one transaction wrote must be there as a whole.
+/// Returns a writer's counter and asserts that its last transaction was applied atomically.
 fn writer_progress(replica: &Replica, writer: usize) -> u64 {
     let (count, twin) = (counter(replica, &format!("w{writer}")), format!("twin{writer}"));
-    assert_eq!(count, counter(replica, &twin), "half of a transaction of writer {writer}");
+    assert_eq!(count, counter(replica, &twin), "partial transaction from writer {writer}");
     let newest = (count > 0).then(|| format!("w{writer}-{count}"));
     assert!(
         newest.is_none_or(|name| has_secret(replica, &name)),
-        "writer {writer} lacks its {count}th"
+        "writer {writer} is missing write {count}"
     );
     count
 }
 
 fn print_line(line: &str) {
-    // One write, so that lines of several writers do not mix.
+    // Use a single write, so that lines from different writers do not interleave.
     std::io::stdout().write_all(format!("\n{line}\n").as_bytes()).unwrap();
     std::io::stdout().flush().unwrap();
 }
@@ -102,12 +102,12 @@ async fn reopen(dir: &Path, backend: Backend) -> Replica {
     if !replica.is_initialized() {
         replica.bootstrap(1).await.unwrap();
     }
-    wait_until("it leads", async || replica.leadership().borrow().is_leader).await;
+    wait_until("the replica is the leader", async || replica.leadership().borrow().is_leader).await;
     replica
 }
 
-/// Not a test of its own: the process that is killed. Says what it has found, and writes until it
-/// is killed and says what was acknowledged.
+/// Entry point of the child process, not a real test. Prints the recovered counters, then writes and prints
+/// acknowledgments until it is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_writes_until_killed() {
     let Some(dir) = std::env::var_os(DIR_ENV) else { return };
@@ -129,7 +129,7 @@ async fn child_writes_until_killed() {
 
 fn spawn(dir: &Path, backend: Backend) -> ChildGuard {
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "replica::tests::crash::a_child_writes_until_it_is_killed"])
+        .args(["--exact", "replica::tests::crash::child_writes_until_killed"])
         .arg("--nocapture")
         .env(DIR_ENV, dir)
         .env(BACKEND_ENV, format!("{backend:?}").to_lowercase())
@@ -138,7 +138,7 @@ fn spawn(dir: &Path, backend: Backend) -> ChildGuard {
     ChildGuard(child.unwrap())
 }
 
-/// What was acknowledged to each writer, by all that the killed processes said.
+/// Highest acknowledged counter per writer, across all child processes.
 #[derive(Default)]
 struct AckTracker {
     acknowledged: [u64; WRITERS],
@@ -159,8 +159,8 @@ impl AckTracker {
         *last_acked = n;
     }
 
-    /// Runs a process on the store and kills it: at a random moment after its start, which hits
-    /// recovery, or after its first write.
+    /// Starts a child process and kills it after a random delay, measured either from startup (to hit recovery) or from
+    /// its first write.
     fn crash(&mut self, dir: &Path, backend: Backend, rng: &mut StdRng) {
         let early = rng.random_bool(0.5);
         let delay = rng.random_range(if early { EARLY_MS } else { LATE_MS });
@@ -181,7 +181,7 @@ impl AckTracker {
                     self.record(&line);
                 }
                 Err(RecvTimeoutError::Timeout) if deadline.is_some() => break,
-                Err(_) => panic!("the process ended by itself or hangs"),
+                Err(_) => panic!("child process exited unexpectedly or hung"),
             }
         }
         drop(child);
@@ -190,7 +190,7 @@ impl AckTracker {
     }
 }
 
-/// Crashes one store so often, and looks at what is there in the end. Acknowledged writes.
+/// Crashes one store `cycles` times and verifies the final state. Returns the number of acknowledged writes.
 fn run_lane(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut tracker = AckTracker::default();
@@ -203,7 +203,10 @@ fn run_lane(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
         for writer in 0..WRITERS {
             let (acknowledged, recovered) =
                 (tracker.acknowledged[writer], writer_progress(&replica, writer));
-            assert!(recovered >= acknowledged, "writer {writer}: {recovered} of {acknowledged}");
+            assert!(
+                recovered >= acknowledged,
+                "writer {writer}: recovered {recovered}, acknowledged {acknowledged}"
+            );
         }
         replica.shutdown().await;
     });

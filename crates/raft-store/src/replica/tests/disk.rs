@@ -1,4 +1,4 @@
-//! Our log and state machine under the library's own suite, and on damaged files.
+//! Storage tests: the openraft conformance suite, corruption handling and disk usage.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -6,7 +6,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use super::*;
 use crate::raft::Types;
 
-/// Makes stores for the library's conformance suite.
+/// Store builder for the openraft conformance suite.
 struct TestStoreBuilder(Backend);
 
 impl StoreBuilder<Types, Log, StateMachine, TempDir> for TestStoreBuilder {
@@ -37,7 +37,7 @@ async fn populate(cluster: &TestCluster) {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
     let is_purged = async || group[0].consensus().unwrap().metrics().purged.is_some();
-    wait_until("a snapshot is made", is_purged).await;
+    wait_until("a snapshot is created", is_purged).await;
     cluster.stop(&group[0]).await;
 }
 
@@ -62,7 +62,7 @@ async fn open_fails_with_wrong_data_key() {
     wrong_config.data_keys = [1; 32].into();
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
     let error = Replica::open(wrong_config, transport).await.err().unwrap();
-    assert!(error.to_string().contains("does not open with this data key"), "{error}");
+    assert!(error.to_string().contains("failed to decrypt with this data key"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,8 +86,8 @@ async fn corrupted_byte_is_detected_or_harmless() {
                     detected += 1;
                 }
                 Ok(replica) => {
-                    assert_eq!(name, "raft.redb", "a snapshot has no byte that does not matter");
-                    wait_until("all there", async || {
+                    assert_eq!(name, "raft.redb", "snapshot corruption should always be detected");
+                    wait_until("all secrets are restored", async || {
                         replica.store().view().count::<Secret>() == 60
                     })
                     .await;
@@ -98,10 +98,10 @@ async fn corrupted_byte_is_detected_or_harmless() {
         }
         std::fs::write(&path, &original).unwrap();
     }
-    assert!(detected > 40, "{detected} found, {harmless} harmless");
+    assert!(detected > 40, "{detected} detected, {harmless} harmless");
 }
 
-/// Bytes of all files of the first replica.
+/// Returns the total size in bytes of the first replica's files.
 fn disk_usage(cluster: &TestCluster) -> u64 {
     let files = std::fs::read_dir(cluster.dir.path().join("m1")).unwrap();
     files.map(|file| file.unwrap().metadata().map_or(0, |m| m.len())).sum()
@@ -121,7 +121,7 @@ async fn overwrite(replica: &Replica, size: usize, count: u8) {
     }
 }
 
-/// Rounds of updates, and the most that was used after any of them.
+/// Runs several rounds of updates and returns the peak disk usage.
 async fn peak_usage(cluster: &TestCluster, replica: &Replica, size: usize) -> u64 {
     let mut peak = 0;
     for _ in 0..5 {
@@ -140,7 +140,7 @@ async fn repeated_updates_keep_disk_usage_bounded() {
         peak = peak.max(peak_usage(&cluster, &group[0], 4096).await);
     }
     println!("6 MB written: {peak} bytes used");
-    // At most 105 entries of 4 KiB, in a database that may be half empty, and the snapshot.
+    // At most 105 entries of 4 KiB in a possibly half-empty database, plus the snapshot.
     assert!(peak < 3 << 20, "{peak} bytes");
     cluster.stop(&group[0]).await;
 }
@@ -155,9 +155,9 @@ async fn log_size_is_bounded_with_large_entries() {
     replica.bootstrap(1).await.unwrap();
     for _ in 0..8 {
         overwrite(&replica, 100_000, 20).await;
-        // 2 MB were written: twice what calls for a snapshot.
+        // Each round writes 2 MB, twice the snapshot threshold.
         let is_bounded = async || replica.0.log.bytes_after(None) <= 2 << 20;
-        wait_until("the log is within its bound", is_bounded).await;
+        wait_until("the log is within its size limit", is_bounded).await;
     }
     assert!(replica.consensus().unwrap().metrics().purged.is_some());
     let usage = disk_usage(&cluster);
@@ -169,7 +169,7 @@ async fn log_size_is_bounded_with_large_entries() {
         Arc::new(TestTransport { network: Arc::default(), from: 1 }),
     );
     let reopened = reopened.await.unwrap();
-    wait_until("all there", async || has_secret(&reopened, "large")).await;
+    wait_until("the secret is restored", async || has_secret(&reopened, "large")).await;
     reopened.shutdown().await;
 }
 
@@ -212,7 +212,7 @@ async fn single_commit_costs_about_one_sync() {
     for n in 0..200 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
-    // A bound against gross waste only: a sync takes well below 5 ms even on a busy disk.
+    // Loose bound that only catches major regressions: a sync takes well under 5 ms even on a busy disk.
     let per_commit = started.elapsed() / 200;
     assert!(per_commit < Duration::from_millis(50), "{per_commit:?} per commit");
     cluster.stop(&group[0]).await;

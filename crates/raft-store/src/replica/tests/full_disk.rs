@@ -1,4 +1,4 @@
-//! Replicas whose disk others have filled.
+//! Tests for replicas on a full disk.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,33 +9,33 @@ use super::*;
 use crate::raft::{LogId, SnapshotMeta};
 use crate::tables::state::State;
 
-/// A disk of so many megabytes at a folder, for one test.
+/// Size-limited tmpfs, mounted for one test.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    /// `None`, and the reason printed, where only root could do it.
+    /// Mounts a tmpfs at `dir`. Prints the reason and returns `None` if mounting requires root.
     fn mount(dir: &Path, megabytes: usize) -> Option<Self> {
         std::fs::create_dir_all(dir).unwrap();
         let size = std::ffi::CString::new(format!("size={megabytes}m")).unwrap();
         match mount("small", dir, "tmpfs", MountFlags::empty(), size.as_c_str()) {
             Ok(()) => Some(Self(dir.to_owned())),
             Err(error) => {
-                println!("skipped: cannot mount a small disk: {error}");
+                println!("skipped: failed to mount tmpfs: {error}");
                 None
             }
         }
     }
 
-    /// Leaves nothing of it.
+    /// Fills all remaining space.
     fn fill(&self) {
-        let mut file = std::fs::File::create(self.0.join("others")).unwrap();
+        let mut file = std::fs::File::create(self.0.join("filler")).unwrap();
         for size in [1 << 20, 4096] {
             while file.write_all(&vec![1; size]).is_ok() {}
         }
     }
 
     fn clear(&self) {
-        std::fs::remove_file(self.0.join("others")).unwrap();
+        std::fs::remove_file(self.0.join("filler")).unwrap();
     }
 }
 
@@ -45,7 +45,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Writes of 50 kB, until one is refused; how many were not.
+/// Writes 50 kB objects until a write is rejected. Returns the number of successful writes and the error.
 async fn write_until_rejected(replica: &Replica, max_writes: u8) -> (u8, Option<StoreError>) {
     for n in 0..max_writes {
         if let Err(error) = write_large(replica, &format!("s{n}"), 50_000).await {
@@ -61,10 +61,10 @@ async fn write_large(replica: &Replica, name: &str, size: usize) -> Result<(), S
     replica.store().transact(1, |tx| tx.create(object.clone())).await
 }
 
-/// Waits until something new is taken in.
+/// Waits until a new write is applied.
 async fn wait_until_writable(replica: &Replica) {
-    wait_until("it goes on", async || {
-        // One that was not confirmed in time may be there all the same.
+    wait_until("writes succeed again", async || {
+        // A write that timed out may still have been applied.
         let _ = write_secret(replica, "after").await;
         has_secret(replica, "after")
     })
@@ -96,7 +96,7 @@ async fn failed_snapshot_write_retries_with_backoff() {
         Err(std::io::ErrorKind::ReadOnlyFilesystem.into())
     };
     let result = tokio::time::timeout(Duration::from_secs(600), file.write_with_retry(work)).await;
-    assert!(result.is_err(), "the replica goes on without it");
+    assert!(result.is_err(), "snapshot write should still be retrying");
     assert!((10..50).contains(&attempts.load(Ordering::Relaxed)), "{attempts:?}");
 }
 
@@ -107,14 +107,14 @@ async fn preallocation_on_full_disk_leaves_free_space() {
     let Some(disk) = SmallDisk::mount(&dir, 64) else { return };
     let group = cluster.group(1).await;
     cluster.stop(&group[0]).await;
-    // A copy has none of the room behind the end.
+    // Copying the file drops its preallocated space.
     let (log, copy) = (dir.join("raft.redb"), dir.join("copy"));
     std::fs::copy(&log, &copy).unwrap();
     std::fs::rename(&copy, &log).unwrap();
     disk.fill();
     std::fs::File::options()
         .write(true)
-        .open(dir.join("others"))
+        .open(dir.join("filler"))
         .and_then(|file| file.set_len(file.metadata()?.len() - (7 << 20)))
         .unwrap();
     let reopened = cluster.open(1).await;
@@ -141,7 +141,10 @@ async fn full_disk_rejects_entries_without_data_loss() {
 
     cluster.stop(&group[0]).await;
     let reopened = cluster.open(1).await;
-    wait_until("it leads again", async || reopened.leadership().borrow().is_leader).await;
+    wait_until("the replica is the leader again", async || {
+        reopened.leadership().borrow().is_leader
+    })
+    .await;
     assert!(
         (0..written).all(|n| has_secret(&reopened, &format!("s{n}")))
             && has_secret(&reopened, "small19")
@@ -161,13 +164,13 @@ async fn write_on_full_disk_blocks_without_fatal_error() {
     assert!(matches!(result, Err(StoreError::Timeout { .. })), "{result:?}");
     assert!(group[0].fatal().borrow().is_none());
     disk.clear();
-    wait_until("it is written", async || has_secret(&group[0], "large")).await;
+    wait_until("the write is applied", async || has_secret(&group[0], "large")).await;
     disk.fill();
-    // Another one waits while the replica ends: it was not acknowledged.
+    // Shut down while another write is blocked. That write was never acknowledged.
     let result = write_large(&group[0], "larger", 3_900_000).await;
     assert!(result.is_err());
     cluster.stop(&group[0]).await;
-    assert!(group[0].fatal().borrow().is_none(), "a manager that ends does not end the node");
+    assert!(group[0].fatal().borrow().is_none(), "shutdown should not report a fatal error");
     disk.clear();
     let reopened = cluster.open(1).await;
     wait_until_writable(&reopened).await;
@@ -178,17 +181,17 @@ async fn write_on_full_disk_blocks_without_fatal_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_with_full_disk_catches_up_later() {
     let mut cluster = TestCluster::with_snapshots_every(20);
-    // The first one leads to the end, also on a busy machine.
+    // Avoid a leader change on a busy machine.
     cluster.default_timeouts = true;
     let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m3"), 48) else { return };
     let group = cluster.group(3).await;
     disk.fill();
     assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));
     let all_reachable = async || group[0].members().iter().all(|m| m.reachable);
-    wait_until("it answers heartbeats though it takes nothing in", all_reachable).await;
+    wait_until("the full follower responds to heartbeats", all_reachable).await;
     assert!(group[2].fatal().borrow().is_none());
     disk.clear();
-    wait_until("it catches up", async || has_secret(&group[2], "s99")).await;
+    wait_until("the follower catches up", async || has_secret(&group[2], "s99")).await;
     for replica in &group {
         cluster.stop(replica).await;
     }

@@ -1,9 +1,9 @@
-//! Three replicas in one process: leaders go, members come, lagging ones catch up.
+//! Tests with three replicas in one process: failover, membership changes and catch-up.
 
 use super::*;
 use crate::Lagged;
 
-/// Compiles only if every call may move between threads.
+/// Compile-time check that all futures are `Send`.
 fn _assert_futures_are_send(replica: &Replica) {
     fn check<T: Send>(_: T) {}
     check(replica.bootstrap(1));
@@ -23,7 +23,8 @@ async fn acknowledged_writes_survive_leader_failure() {
     for n in 0..50 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
-    wait_until("replicated", async || group.iter().all(|r| has_secret(r, "s49"))).await;
+    wait_until("the writes are replicated", async || group.iter().all(|r| has_secret(r, "s49")))
+        .await;
     let error = write_secret(&group[1], "x").await.unwrap_err();
     assert_eq!(error, StoreError::NotLeader { leader: Some(member(1)) });
 
@@ -35,7 +36,7 @@ async fn acknowledged_writes_survive_leader_failure() {
     assert!((0..50).all(|n| has_secret(&next, &format!("s{n}"))));
 
     let old_leader = cluster.open(1).await;
-    wait_until("the old leader follows", async || has_secret(&old_leader, "after")).await;
+    wait_until("the old leader catches up", async || has_secret(&old_leader, "after")).await;
     let versions = |r: &Replica| {
         let view = r.store().view();
         view.all::<Secret>().map(|s| (s.id.clone(), s.meta)).collect::<Vec<_>>()
@@ -82,14 +83,18 @@ async fn new_member_catches_up_from_snapshot() {
     let mut subscription = joiner.store().subscribe();
     joiner.prepare(2).await.unwrap();
     group[0].add_member(member(2)).await.unwrap();
-    wait_until("it has all", async || joiner.store().view().count::<Secret>() == 200).await;
+    wait_until("the new member has all secrets", async || {
+        joiner.store().view().count::<Secret>() == 200
+    })
+    .await;
     assert_eq!(subscription.next().await.unwrap_err(), Lagged);
     assert!(subscription.resync().count::<Secret>() > 0);
     assert!(joiner.members().iter().all(|m| m.voter));
 
     cluster.stop(&joiner).await;
     let joiner = cluster.open(2).await;
-    wait_until("restored", async || joiner.store().view().count::<Secret>() == 200).await;
+    wait_until("the snapshot is restored", async || joiner.store().view().count::<Secret>() == 200)
+        .await;
     cluster.stop(&joiner).await;
     cluster.stop(&group[0]).await;
 }
@@ -107,17 +112,17 @@ async fn completes_abandoned_joint_consensus() {
     let vote = openraft::ChangeMembers::AddVoterIds([2].into());
     let abandoned = consensus.change_membership(vote, true);
     tokio::time::timeout(Duration::from_millis(200), abandoned).await.unwrap_err();
-    assert!(consensus.is_joint_leader(), "half-way");
+    assert!(consensus.is_joint_leader(), "group should be in joint consensus");
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
-    wait_until("its silence is noticed", has_unreachable).await;
+    wait_until("the member is unreachable", has_unreachable).await;
     let error = consensus.no_quorum().to_string();
-    assert!(error.contains("1 of 2 managers answer and 2 are needed"), "{error}");
-    assert!(error.ends_with("no answer from: m2"), "{error}");
+    assert!(error.contains("1 of 2 managers are reachable, 2 required"), "{error}");
+    assert!(error.ends_with("unreachable: m2"), "{error}");
     cluster.heal(2);
-    wait_until("it ends", async || !consensus.is_joint_leader()).await;
+    wait_until("joint consensus completes", async || !consensus.is_joint_leader()).await;
     assert!(group[0].members().iter().all(|m| m.voter));
     write_secret(&group[0], "after").await.unwrap();
-    wait_until("replicated", async || has_secret(&joiner, "after")).await;
+    wait_until("the write is replicated", async || has_secret(&joiner, "after")).await;
     cluster.stop(&joiner).await;
     cluster.stop(&group[0]).await;
 }
@@ -128,13 +133,16 @@ async fn rejects_quorum_loss_until_failed_member_is_removed() {
     let group = cluster.group(3).await;
     cluster.stop(&group[2]).await;
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
-    wait_until("its silence is noticed", has_unreachable).await;
+    wait_until("the member is unreachable", has_unreachable).await;
     let error = group[0].remove_member("m2").await.unwrap_err();
-    assert!(error.to_string().contains("after this 2 managers, quorum 2, reachable 1"), "{error}");
+    assert!(
+        error.to_string().contains("after removal: 2 managers, quorum 2, reachable 1"),
+        "{error}"
+    );
     group[0].remove_member("m3").await.unwrap();
     group[0].remove_member("m2").await.unwrap();
     let error = group[0].remove_member("m1").await.unwrap_err();
-    assert!(error.to_string().contains("the last one"), "{error}");
+    assert!(error.to_string().contains("the last manager"), "{error}");
     let unknown = group[0].remove_member("m9").await.unwrap_err();
     assert_eq!(unknown.to_string(), "manager m9 not found");
     assert_eq!(group[0].members().len(), 1);
@@ -151,7 +159,8 @@ async fn leader_transfers_leadership_before_removal() {
     let error = group[0].remove_member("m1").await.unwrap_err();
     let StoreError::NotLeader { leader: Some(successor) } = error else { panic!("{error}") };
     let successor = group.iter().find(|r| r.raft_id() == Some(successor.raft_id)).unwrap();
-    wait_until("it leads", async || successor.leadership().borrow().is_leader).await;
+    wait_until("the successor is the leader", async || successor.leadership().borrow().is_leader)
+        .await;
     successor.remove_member("m1").await.unwrap();
     assert_eq!(successor.members().len(), 2);
     write_secret(successor, "after").await.unwrap();
@@ -167,12 +176,13 @@ async fn partitioned_leader_rejects_writes_and_steps_down() {
     cluster.partition(1);
     let next = wait_for_leader(&group[1..]).await;
     write_secret(&next, "other side").await.unwrap();
-    wait_until("it stands back", async || !group[0].leadership().borrow().is_leader).await;
+    wait_until("the old leader steps down", async || !group[0].leadership().borrow().is_leader)
+        .await;
     let error = write_secret(&group[0], "lost").await.unwrap_err();
     assert!(matches!(error, StoreError::NoQuorum { .. } | StoreError::Timeout { .. }), "{error}");
     assert!(group[0].read_barrier().await.is_err());
     cluster.heal(1);
-    wait_until("it follows", async || has_secret(&group[0], "other side")).await;
+    wait_until("the old leader catches up", async || has_secret(&group[0], "other side")).await;
     assert!(!has_secret(&group[0], "lost"));
     for replica in &group {
         cluster.stop(replica).await;
@@ -188,7 +198,10 @@ async fn partitioned_leader_does_not_report_stale_conflicts() {
     let next = wait_for_leader(&group[1..]).await;
     next.store().transact::<_, StoreError>(1, |tx| tx.remove::<Secret>("id-s")).await.unwrap();
     let error = write_secret(&group[0], "s").await.unwrap_err();
-    assert!(matches!(error, StoreError::NoQuorum { .. }), "it is free by now: {error}");
+    assert!(
+        matches!(error, StoreError::NoQuorum { .. }),
+        "name should no longer conflict: {error}"
+    );
     cluster.heal(1);
     for replica in &group {
         cluster.stop(replica).await;
@@ -219,7 +232,7 @@ async fn concurrent_transactions_are_serialized() {
         let store = group[0].store();
         writers.spawn(async move {
             for n in 0..10 {
-                // Each takes the next number of a shared counter: the count of what is there.
+                // Use the object count as a shared counter.
                 let next = store.transact(1, |tx| {
                     let count = tx.view().count::<Secret>();
                     tx.create(secret(&format!("n{count}"))).map(|()| count)
@@ -244,7 +257,7 @@ async fn manager_with_lost_log_rejoins_with_new_id() {
     cluster.stop(&group[2]).await;
     std::fs::remove_dir_all(cluster.dir.path().join("m3")).unwrap();
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
-    wait_until("its silence is noticed", has_unreachable).await;
+    wait_until("the member is unreachable", has_unreachable).await;
     let replacement = Replica::open(
         config(cluster.dir.path(), 3),
         Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 33 }),
@@ -264,10 +277,11 @@ async fn manager_with_lost_log_rejoins_with_new_id() {
 async fn idle_leader_retains_leadership() {
     let cluster = TestCluster::new();
     let group = cluster.group(3).await;
-    wait_until("it leads", async || group[0].leadership().borrow().is_leader).await;
+    wait_until("the replica is the leader", async || group[0].leadership().borrow().is_leader)
+        .await;
     let mut leadership = group[0].leadership();
     leadership.borrow_and_update();
-    // Twice the time after which it would no longer count as leading.
+    // Twice the leader lease.
     let changed = tokio::time::timeout(Duration::from_millis(2400), leadership.changed()).await;
     assert!(changed.is_err(), "{:?}", leadership.borrow());
     assert!(group[0].members().iter().all(|m| m.reachable && m.voter));
@@ -355,7 +369,7 @@ async fn batched_writes_replicate_consistently_and_in_order() {
     assert!(first.version() < 500, "640 writes in {} commands", first.version());
     let all = |r: &Replica| r.store().view().all::<Secret>().cloned().collect::<Vec<_>>();
     for replica in &group[1..] {
-        wait_until("the follower has all", async || all(replica) == all(&group[0])).await;
+        wait_until("the follower has all writes", async || all(replica) == all(&group[0])).await;
     }
     let mut version = 0;
     while version < first.all::<Secret>().map(swarm_api::object::Stored::version).max().unwrap() {
@@ -372,8 +386,11 @@ async fn batched_writes_replicate_consistently_and_in_order() {
 async fn rejects_impersonated_and_removed_senders() {
     let cluster = TestCluster::new();
     let group = cluster.group(3).await;
-    wait_until("all know all", async || group[1].group().borrow().len() == 3).await;
-    // What the replica 3 would ask of the replica 2, were it to call an election.
+    wait_until("the follower has the full membership", async || {
+        group[1].group().borrow().len() == 3
+    })
+    .await;
+    // Pre-vote request from replica 3 to replica 2.
     let vote = crate::raft::wire::VoteRecord { term: 1, node: 3, committed: false };
     let call = crate::raft::wire::VoteCall {
         target: 2,
@@ -385,12 +402,13 @@ async fn rejects_impersonated_and_removed_senders() {
     let body = prost::Message::encode_to_vec(&call);
     group[1].handle_from("m3", RaftRpc::Vote, &body).await.unwrap();
     let forged = group[1].handle_from("m1", RaftRpc::Vote, &body).await.unwrap_err();
-    assert_eq!(forged.to_string(), "node m1 spoke in the name of manager m3");
+    assert_eq!(forged.to_string(), "node m1 attempted to impersonate manager m3");
 
     group[0].remove_member("m3").await.unwrap();
-    wait_until("the follower was told", async || group[1].group().borrow().len() == 2).await;
+    wait_until("the follower receives the removal", async || group[1].group().borrow().len() == 2)
+        .await;
     let stale = group[1].handle_from("m3", RaftRpc::Vote, &body).await.unwrap_err();
-    assert_eq!(stale.to_string(), "node m3 was taken out of the managers");
+    assert_eq!(stale.to_string(), "node m3 was removed from the raft group");
     for replica in &group {
         cluster.stop(replica).await;
     }
@@ -400,15 +418,17 @@ async fn rejects_impersonated_and_removed_senders() {
 async fn address_change_preserves_voter_status() {
     let cluster = TestCluster::new();
     let group = cluster.group(3).await;
-    let moved = Member { addr: "elsewhere:2377".to_owned(), ..member(2) };
+    let moved = Member { addr: "new-host:2377".to_owned(), ..member(2) };
     group[0].add_member(moved.clone()).await.unwrap();
     for replica in &group {
-        wait_until("all know the address", async || replica.group().borrow().contains(&moved))
-            .await;
+        wait_until("all replicas have the new address", async || {
+            replica.group().borrow().contains(&moved)
+        })
+        .await;
     }
     assert!(group[0].members().iter().all(|m| m.voter));
     write_secret(&group[0], "after").await.unwrap();
-    wait_until("the moved one follows", async || has_secret(&group[1], "after")).await;
+    wait_until("the moved member catches up", async || has_secret(&group[1], "after")).await;
     for replica in &group {
         cluster.stop(replica).await;
     }

@@ -1,4 +1,4 @@
-//! The log's length follows the settings of a running cluster.
+//! Tests for changing the log limits at runtime.
 
 use super::*;
 use crate::LogLimits;

@@ -1,5 +1,4 @@
-//! A disk in memory that keeps apart what was synced from what was only written, and whose power
-//! fails when told.
+//! In-memory disk that tracks synced and unsynced writes and simulates power loss.
 
 use std::io;
 
@@ -9,7 +8,7 @@ use redb::StorageBackend;
 
 use super::*;
 
-/// What a disk writes as a whole.
+/// Sector size in bytes. Sector writes are atomic.
 const SECTOR_SIZE: usize = 512;
 
 #[derive(Debug, Clone)]
@@ -20,7 +19,7 @@ struct State {
     current: Vec<u8>,
     synced: Vec<u8>,
     pending: Vec<Operation>,
-    /// Operations until the power fails.
+    /// Number of operations until the power loss.
     remaining_ops: u64,
 }
 
@@ -39,20 +38,19 @@ fn write_at(image: &mut Vec<u8>, offset: usize, data: &[u8]) {
 }
 
 impl MemoryDisk {
-    /// A disk with this content, whose power fails after `left` operations.
+    /// Creates a disk with the specified content that loses power after `remaining_ops` operations.
     pub(super) fn new(image: Vec<u8>, remaining_ops: u64) -> Self {
         let state =
             State { current: image.clone(), synced: image, pending: Vec::new(), remaining_ops };
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// What is certain to be on the disk.
+    /// Returns the durable content.
     pub(super) fn synced(&self) -> Vec<u8> {
         self.0.lock().synced.clone()
     }
 
-    /// What may be found after the power has failed: of what was not synced, some is there, some
-    /// is not, and some is torn.
+    /// Returns the content after a power loss. Each unsynced write is randomly applied, lost or torn.
     pub(super) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.0.lock();
         let mut image = state.synced.clone();
@@ -77,7 +75,7 @@ impl MemoryDisk {
         let mut state = self.0.lock();
         let remaining_ops = state.remaining_ops.checked_sub(1);
         state.remaining_ops =
-            remaining_ops.ok_or_else(|| io::Error::other("the power has failed"))?;
+            remaining_ops.ok_or_else(|| io::Error::other("simulated power loss"))?;
         Ok(with_state(&mut state))
     }
 }
@@ -97,9 +95,9 @@ impl StorageBackend for MemoryDisk {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let length = usize::try_from(len).unwrap();
-        // A damaged file may ask for anything.
+        // A corrupted file may request an arbitrary length.
         if length > 1 << 28 {
-            return Err(io::Error::other("the disk is full"));
+            return Err(io::Error::other("disk is full"));
         }
         self.with_state(|state| {
             state.current.resize(length, 0);

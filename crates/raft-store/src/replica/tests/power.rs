@@ -1,4 +1,4 @@
-//! Power cuts: what no completed sync covers is dropped or torn.
+//! Power loss tests, in which unsynced writes are dropped or torn.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::memory_disk::MemoryDisk;
 use crate::disk::database::{LogBackend, Write};
 use crate::disk::redb::Redb;
 
-/// What the database must hold.
+/// Expected database contents.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Model {
     log: BTreeMap<u64, Vec<u8>>,
@@ -71,8 +71,8 @@ fn writes(step: &Step) -> Vec<Write> {
     }
 }
 
-/// Works on the disk until its power fails: what was acknowledged, and what may be there besides.
-/// `None` if the power failed before the database was open.
+/// Commits random steps until the power fails. Returns the acknowledged state, the state including the interrupted
+/// commit, and the number of commits. Returns `None` if the power failed while opening the database.
 fn run_until_power_loss(
     disk: MemoryDisk,
     initial: Model,
@@ -97,7 +97,7 @@ fn acknowledged_commits_survive_power_loss() {
     let (cycles, mut rng) = super::crash::crash_params(50);
     let (mut image, mut model, mut acknowledged) = (Vec::new(), Model::default(), 0);
     for cycle in 0..cycles {
-        // Often a new database: a cut while it is made is a case of its own.
+        // Start over regularly to cover power loss during database creation.
         if cycle % 10 == 0 {
             (image, model) = (Vec::new(), Model::default());
         }
@@ -105,7 +105,7 @@ fn acknowledged_commits_survive_power_loss() {
         let disk = MemoryDisk::new(image.clone(), rng.random_range(0..400));
         let outcome = run_until_power_loss(disk.clone(), model.clone(), &mut rng);
         if outcome.is_none() && is_new {
-            // It is made aside, and named only when it is whole: no file is left.
+            // A new database is only renamed into position once complete, so no file remains.
             continue;
         }
         let (before, after, count) = outcome.unwrap_or((model.clone(), model, 0));
@@ -117,5 +117,5 @@ fn acknowledged_commits_survive_power_loss() {
         assert!(allowed, "cycle {cycle}: after {count} commits");
         (image, model, acknowledged) = (reopened.synced(), actual, acknowledged + count);
     }
-    println!("{cycles} power cuts, {acknowledged} acknowledged commits, none lost");
+    println!("{cycles} power losses, {acknowledged} acknowledged commits, none lost");
 }

@@ -1,4 +1,4 @@
-//! A group whose majority is gone for good: what is left, and the group founded on it.
+//! Tests for offline recovery after a permanent loss of quorum.
 
 use super::*;
 use crate::{OfflineReplica, amend, create_group};
@@ -13,14 +13,14 @@ async fn reopen(dir: &Path, node: &str) -> Replica {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovers_new_group_from_last_manager() {
-    // Some of it in a snapshot, some in the log behind it.
+    // Spread the data across the snapshot and the log.
     let cluster = TestCluster::with_snapshots_every(20);
     let group = cluster.group(3).await;
     for n in 0..50 {
         write_secret(&group[0], &format!("s{n}")).await.unwrap();
     }
     let version = group[0].store().view().version();
-    wait_until("m3 has it all", async || group[2].store().view().version() >= version).await;
+    wait_until("m3 has all writes", async || group[2].store().view().version() >= version).await;
     for replica in &group {
         cluster.stop(replica).await;
     }
@@ -39,19 +39,19 @@ async fn recovers_new_group_from_last_manager() {
     let error = create_group(&dir, &KEY.into(), &sole_member, offline.term + 1, &amended)
         .unwrap_err()
         .to_string();
-    assert!(error.contains("holds a manager's log already"), "{error}");
-    // And again, for a restart must not need anything that only the first start had.
+    assert!(error.contains("already contains a raft log"), "{error}");
+    // Start twice to verify that a restart does not depend on first-start state.
     for name in ["first", "second"] {
         let replica = reopen(&dir, "m3").await;
         let is_leader = async || replica.leadership().borrow().is_leader;
-        wait_until("it leads alone", is_leader).await;
+        wait_until("the recovered replica is the leader", is_leader).await;
         assert!(has_secret(&replica, "s49") && has_secret(&replica, "found"));
         assert!(replica.leadership().borrow().term > offline.term);
         assert_eq!(replica.members().len(), 1);
         write_secret(&replica, name).await.unwrap();
         replica.shutdown().await;
     }
-    // What was there before was only read.
+    // The original directory is unchanged.
     let reread = OfflineReplica::read(&cluster.dir.path().join("m3"), &KEY.into()).unwrap();
     assert_eq!(reread.view.version(), offline.view.version());
 }
@@ -60,11 +60,11 @@ async fn recovers_new_group_from_last_manager() {
 async fn reports_missing_log_and_wrong_key() {
     let dir = tempfile::tempdir().unwrap();
     let error = OfflineReplica::read(dir.path(), &KEY.into()).unwrap_err().to_string();
-    assert!(error.contains("holds no manager's log"), "{error}");
+    assert!(error.contains("no raft log found"), "{error}");
     let sole_member = Member { raft_id: 7, node_id: "m1".into(), addr: "m1:2377".into() };
     create_group(dir.path(), &KEY.into(), &sole_member, 5, &crate::View::default()).unwrap();
     let error = OfflineReplica::read(dir.path(), &[1; 32].into()).unwrap_err().to_string();
-    assert!(error.contains("does not open with this data key"), "{error}");
+    assert!(error.contains("failed to decrypt with this data key"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

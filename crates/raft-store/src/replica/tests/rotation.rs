@@ -1,4 +1,4 @@
-//! The data key changes while the store is in use, and when that is cut short.
+//! Tests for data key rotation, both under load and when interrupted.
 
 use super::*;
 
@@ -18,16 +18,19 @@ async fn populate() -> (TestCluster, Replica) {
         write_secret(&replica, &format!("s{n}")).await.unwrap();
     }
     let is_purged = async || replica.consensus().unwrap().metrics().purged.is_some();
-    wait_until("a snapshot is made", is_purged).await;
+    wait_until("a snapshot is created", is_purged).await;
     (cluster, replica)
 }
 
-/// Only the new key opens what `replica` left, and all is there.
+/// Asserts that only the new key opens the replica and that it contains `count` secrets.
 async fn assert_rotated(cluster: &TestCluster, count: usize) {
     let error = open_with(cluster, KEY.into()).await.err().unwrap().to_string();
-    assert!(error.contains("does not open with this data key"), "{error}");
+    assert!(error.contains("failed to decrypt with this data key"), "{error}");
     let replica = open_with(cluster, NEW_KEY.into()).await.unwrap();
-    wait_until("all there", async || replica.store().view().count::<Secret>() == count).await;
+    wait_until("all secrets are restored", async || {
+        replica.store().view().count::<Secret>() == count
+    })
+    .await;
     replica.shutdown().await;
 }
 
@@ -56,7 +59,7 @@ async fn interrupted_rotation_completes_with_both_keys() {
     cluster.stop(&replica).await;
     for key in [KEY, NEW_KEY] {
         let error = open_with(&cluster, key.into()).await.err().unwrap().to_string();
-        assert!(error.contains("does not open with this data key"), "{error}");
+        assert!(error.contains("failed to decrypt with this data key"), "{error}");
     }
     let replica = open_with(&cluster, DataKeys::from(KEY).rotated(NEW_KEY)).await.unwrap();
     replica.reseal().await.unwrap();

@@ -1,4 +1,4 @@
-//! What keeps a task off a node, filter by filter, and what does not.
+//! Table-driven tests for each filter.
 
 use swarm_api::{
     ContainerSpec, EngineDescription, LogDriver, Mount, Node, NodeState, Protocol,
@@ -7,7 +7,7 @@ use swarm_api::{
 
 use super::*;
 
-/// A task that is to be placed: its spec, and what the service publishes.
+/// Spec and published ports of a task to schedule.
 #[derive(Default)]
 struct TaskInput {
     spec: TaskSpec,
@@ -23,43 +23,48 @@ const BAD_PLATFORM: &str = "unsupported platform on 1 node";
 const NO_PLUGIN: &str = "missing plugin on 1 node";
 const PORT_IN_USE: &str = "host-mode port already in use on 1 node";
 const MAX_REPLICAS: &str = "max replicas per node limit exceed on 1 node";
-const HAS_WRITER: &str = "volume already has its one writer on 1 node";
+const HAS_WRITER: &str = "single-writer volume already in use on 1 node";
 const TOO_OLD: &str = "swarmd too old on 1 node";
 const PLACED: &str = "";
 
 const ROWS: [Row; 27] = [
-    ("an idle node", |_| {}, |_| {}, PLACED),
-    ("a paused one", |n| set(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
-    ("a drained one", |n| set(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
-    ("one that is down", |n| state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
-    ("one not heard of yet", |n| state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
+    ("idle node", |_| {}, |_| {}, PLACED),
+    ("paused node", |n| set(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
+    ("drained node", |n| set(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
+    ("down node", |n| state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
+    ("unknown node", |n| state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
     ("enough memory", |_| {}, |w| w.spec = reserving(100), PLACED),
     ("too little memory", |_| {}, |w| w.spec = reserving(101), NO_RESOURCES),
     ("too few CPUs", |_| {}, |w| reserve(w, Resources { nano_cpus: 3, ..amount() }), NO_RESOURCES),
     (
-        "too few of a kind",
+        "too few SSDs",
         |_| {},
         |w| reserve(w, Resources { generic: ssd(2), ..amount() }),
         NO_RESOURCES,
     ),
-    ("limits, which reserve nothing", |_| {}, limit, PLACED),
-    ("a volume driver that it lacks", |_| {}, |w| volume(w, "nfs", ""), NO_PLUGIN),
-    ("a log driver that it lacks", |_| {}, |w| log(w, "syslog"), NO_PLUGIN),
-    ("a driver that it may have", |n| engine(n).plugins.clear(), |w| log(w, "syslog"), PLACED),
-    ("users that its swarmd would leave out", |_| {}, private, TOO_OLD),
-    ("users that it knows", |n| n.description.as_mut().unwrap().feature_level = 1, private, PLACED),
-    ("a constraint that it meets", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
-    ("one that it does not", |_| {}, |w| constrain(w, "node.id!=a"), UNMET_CONSTRAINT),
-    ("its platform", |_| {}, |w| platform(w, "linux", "aarch64"), PLACED),
+    ("limits without reservations", |_| {}, limit, PLACED),
+    ("missing volume driver", |_| {}, |w| volume(w, "nfs", ""), NO_PLUGIN),
+    ("missing log driver", |_| {}, |w| log(w, "syslog"), NO_PLUGIN),
+    ("no plugins reported", |n| engine(n).plugins.clear(), |w| log(w, "syslog"), PLACED),
+    ("userns on an old node", |_| {}, private, TOO_OLD),
+    (
+        "userns on a current node",
+        |n| n.description.as_mut().unwrap().feature_level = 1,
+        private,
+        PLACED,
+    ),
+    ("matching constraint", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
+    ("failing constraint", |_| {}, |w| constrain(w, "node.id!=a"), UNMET_CONSTRAINT),
+    ("matching platform", |_| {}, |w| platform(w, "linux", "aarch64"), PLACED),
     ("any architecture", |_| {}, |w| platform(w, "linux", ""), PLACED),
     ("another architecture", |_| {}, |w| platform(w, "linux", "amd64"), BAD_PLATFORM),
-    ("a port that is taken", |_| {}, |w| publish(w, 8080, Protocol::Tcp), PORT_IN_USE),
-    ("the same of another protocol", |_| {}, |w| publish(w, 8080, Protocol::Udp), PLACED),
-    ("any port that is free", |_| {}, |w| publish(w, 0, Protocol::Tcp), PLACED),
-    ("two tasks of the service at most", |_| {}, |w| limit_replicas(w, 2), PLACED),
-    ("one at most", |_| {}, |w| limit_replicas(w, 1), MAX_REPLICAS),
-    ("a volume for all", |_| {}, |w| volume(w, "local", "all"), PLACED),
-    ("a volume for one", |_| {}, |w| volume(w, "", "onewriter"), HAS_WRITER),
+    ("port in use", |_| {}, |w| publish(w, 8080, Protocol::Tcp), PORT_IN_USE),
+    ("same port, other protocol", |_| {}, |w| publish(w, 8080, Protocol::Udp), PLACED),
+    ("dynamic port", |_| {}, |w| publish(w, 0, Protocol::Tcp), PLACED),
+    ("below max replicas", |_| {}, |w| limit_replicas(w, 2), PLACED),
+    ("at max replicas", |_| {}, |w| limit_replicas(w, 1), MAX_REPLICAS),
+    ("shared volume", |_| {}, |w| volume(w, "local", "all"), PLACED),
+    ("single-writer volume", |_| {}, |w| volume(w, "", "onewriter"), HAS_WRITER),
 ];
 
 #[test]

@@ -1,4 +1,4 @@
-//! The rule of placement as one would say it, asked of every node for every task: `place` must decide the same.
+//! Compares `schedule` with a naive reference implementation that evaluates every node for every task.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use super::*;
 use crate::filter::Requirements;
 use crate::preference::label_path;
 
-/// A service as its group is made: its number, reservation, constraint, spread levels, host port, most per node, tasks.
+/// Parameters of a service: index, memory reservation, constraint, spread levels, host port, max replicas per node and
+/// task count.
 type ServiceParams = (usize, i64, Option<bool>, usize, bool, u64, usize);
 
 const THRESHOLDS: [&str; 2] = ["node.labels.zone", "node.labels.rack"];
@@ -27,7 +28,7 @@ fn spec(params: &ServiceParams) -> TaskSpec {
     TaskSpec { placement: Some(placement), ..reserving(memory) }
 }
 
-/// Where the next task of the group goes.
+/// Returns the node for the next task of the group.
 fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<String> {
     let needs = Requirements::new(
         crate::Demand::new(group.service_id, group.spec, group.ports),
@@ -43,7 +44,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
         .map(|(id, _)| &**id)
         .collect();
     for depth in 0..preferences.len() {
-        // So far all that are open have one path: the branch goes on with the value that has the fewest tasks.
+        // All eligible nodes share the path so far. Descend into the branch with the fewest tasks.
         let tasks = |id: &&str| {
             let branch = &path(id)[..=depth];
             let inside = cluster.nodes.iter().filter(|(other, _)| path(other).starts_with(branch));
@@ -54,7 +55,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
         eligible.retain(|id| path(id)[depth] == value);
     }
     let binpack = cluster.strategy == PlacementStrategy::Binpack && needs.demand.memory_bytes > 0;
-    // The first of equals, in the order of ids.
+    // Ties are broken by node ID.
     let rank = |id: &&&str| {
         let info = &cluster.nodes[**id];
         let failures = info.recent_failures(group.service_id, group.spec_version, now);
@@ -109,7 +110,7 @@ fn any_service() -> impl Strategy<Value = ServiceParams> {
     (0usize..3, 0i64..6, constraint, 0usize..3, prop::bool::weighted(0.2), 0u64..4, 0usize..12)
 }
 
-/// Tasks that are there before: of a service, on a node, and whether they failed.
+/// Adds existing tasks, each specified as service index, node index and whether it failed.
 fn history(cluster: &mut ClusterView, tasks: &[(usize, usize, bool)]) {
     for (number, (service, node, failed)) in tasks.iter().enumerate() {
         let state = if *failed { TaskState::Failed } else { TaskState::Running };
@@ -153,7 +154,7 @@ proptest! {
                     .collect(),
             })
             .collect();
-        // In two calls, the first of which leaves rankings to the second.
+        // Use two calls so that the second reuses the cached rankings.
         let (first, second) = groups.split_at(groups.len() / 2);
         let mut actual = schedule(&mut fast, first, SECOND);
         actual.extend(schedule(&mut fast, second, SECOND));
@@ -164,7 +165,7 @@ proptest! {
         let mut actual: Vec<_> = actual.into_iter().map(node).collect();
         let ids = groups.iter().flat_map(|group| &group.tasks).map(|task| task.task_id.to_owned());
         let mut expected: Vec<_> = ids.zip(schedule_naive(&mut plain, &groups, SECOND)).collect();
-        // Those that nobody takes are told last.
+        // Unschedulable tasks are reported last, so ignore the order.
         actual.sort();
         expected.sort();
         prop_assert_eq!(actual, expected);

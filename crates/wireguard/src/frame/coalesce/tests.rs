@@ -1,4 +1,4 @@
-//! Splitting and merging are each other's inverse, and the frames in between are valid.
+//! Tests that segmentation and coalescing are inverses and produce valid frames.
 
 use proptest::prelude::*;
 
@@ -6,10 +6,10 @@ use super::*;
 use crate::frame::ethernet::UDP;
 use crate::frame::segment::Segmenter;
 
-/// Bytes before a frame that is split.
+/// Headroom before a frame that is segmented, in bytes.
 const HEADROOM: usize = 36;
 
-/// A superframe of TCP as the kernel sends it, with a partial checksum.
+/// Builds a TCP superframe with a partial checksum, as the kernel sends it.
 fn superframe(v6: bool, options: usize, payload: &[u8], flags: u8, size: u16) -> (Header, Vec<u8>) {
     let mut frame = vec![2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2];
     let tcp = 20 + options + payload.len();
@@ -52,14 +52,14 @@ fn split(header: Header, frame: &[u8]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     while let Some(segment) = segmenter.next_segment() {
         frames.push(segment[HEADROOM..].to_vec());
-        // The headers of VXLAN are written there.
+        // Simulate writing the VXLAN headers.
         segment[..HEADROOM].fill(0xff);
     }
     assert_eq!((frames.len(), frames[0].len()), (count, max_len));
     frames
 }
 
-/// Merges frames that lack their checksums.
+/// Coalesces frames that have partial checksums.
 fn coalesce<'a>(frames: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(Header, Vec<u8>)> {
     coalesce_with(frames, |frame| {
         let start = Segment::parse(frame)?.transport as u16;
@@ -78,7 +78,7 @@ fn coalesce_with<'a>(
     merged
 }
 
-/// Computes the checksum as the kernel does.
+/// Completes the checksum like the kernel does.
 fn complete_checksum(frame: &mut [u8], PartialChecksum { start, offset }: PartialChecksum) {
     let sum = Sum::default().add_bytes(&frame[usize::from(start)..]).finish();
     put(frame, usize::from(start + offset), &sum);
@@ -163,8 +163,8 @@ proptest! {
     }
 }
 
-/// The last segment of a superframe is shorter, and may arrive alone when the others were lost or came in another batch. If it
-/// were merged with the next one, the kernel would compute wrong sequence numbers.
+/// The short final segment of a superframe can arrive alone if the earlier segments were lost or in another batch.
+/// Merging it with the following segment would make the kernel compute incorrect sequence numbers.
 #[test]
 fn short_segment_terminates_superframe() {
     let payload: Vec<u8> = (0..2 * 1000 + 300).map(|n| (n / 10) as u8).collect();
@@ -176,7 +176,7 @@ fn short_segment_terminates_superframe() {
     let next = split(Header { gso: Gso::None, ..header }, &next).remove(0);
     let last = frames.pop().unwrap();
     let merged = coalesce([&last, &next]);
-    assert_eq!(merged.len(), 2, "a longer segment does not follow a shorter one");
+    assert_eq!(merged.len(), 2, "a longer segment should not be merged after a shorter one");
     assert_eq!(merged[0].1, last);
     assert_eq!(sequence(&merged[0].1, &Segment::parse(&last).unwrap()), first.wrapping_add(2000));
     assert_eq!(merged[1].1, next);
@@ -196,7 +196,7 @@ fn invalid_checksum_is_passed_through() {
 fn interleaved_flows_are_coalesced_in_order() {
     let (header, first) = superframe(false, 0, &[1; 3000], ACK, 1000);
     let (_, mut second) = superframe(false, 0, &[2; 3000], ACK, 1000);
-    // The port does not change the sum of the pseudo header.
+    // The port does not affect the pseudo-header sum.
     second[35] = 0x91;
     let (a, b) = (split(header, &first), split(header, &second));
     let mixed: Vec<_> = a.iter().zip(&b).flat_map(|(a, b)| [a, b]).collect();

@@ -1,4 +1,4 @@
-//! The laws on tasks and where they are.
+//! Tests for the task placement invariants.
 
 use swarm_api::{
     NetworkAttachment, Node, NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus,
@@ -22,7 +22,7 @@ fn node(availability: NodeAvailability) -> Node {
     }
 }
 
-/// The first task of service `s`, on node `n`.
+/// Returns a task in slot 1 of service `s` on node `n`.
 fn task(id: &str, state: TaskState) -> Task {
     let mut task = Task {
         id: id.into(),
@@ -37,7 +37,7 @@ fn task(id: &str, state: TaskState) -> Task {
     task
 }
 
-/// Makes what is not there, and replaces what is.
+/// Returns a write that creates or replaces the tasks.
 fn put(tasks: Vec<Task>) -> Write {
     Box::new(move |tx| {
         for task in &tasks {
@@ -50,7 +50,7 @@ fn put(tasks: Vec<Task>) -> Write {
     })
 }
 
-/// With service `s` and node `n` before all else.
+/// Creates service `s` and node `n`, applies the writes, and returns the view after each step.
 fn views_after(availability: NodeAvailability, writes: Vec<Write>) -> Vec<View> {
     let start: Write = Box::new(move |tx| {
         tx.create(Service { id: "s".into(), ..Service::default() })?;
@@ -76,7 +76,7 @@ fn assert_violation<T: StoreInvariant + Default>(views: &[View], name: &str) {
 #[test]
 fn detects_second_task_in_slot_unless_replacing() {
     let writes = || {
-        // The next pass takes one away; it does not take it so many commits.
+        // Exceed the number of commits within which reconciliation must remove the extra task.
         let filler = (0..21).map(|n| put(vec![task(&format!("x{n}"), TaskState::Failed)]));
         let two = ["a", "b"].map(|id| put(vec![task(id, TaskState::Running)]));
         two.into_iter().chain(filler).collect::<Vec<_>>()

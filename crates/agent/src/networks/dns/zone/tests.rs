@@ -150,7 +150,7 @@ fn removed_service_keeps_name_until_reused() {
     assert_eq!(zone_for(&set, &network, "n1").addresses("web"), Some([ip("10.0.1.9")].as_slice()));
 }
 
-/// Services and tasks of a small world: names, aliases and hostnames meet.
+/// Generates endpoints from a small set of names, so that service names, aliases and hostnames collide.
 fn endpoint() -> impl Strategy<Value = EndpointAssignment> {
     let backend = (0u8..6, 0u8..4, 0u8..3).prop_map(|(address, host, state)| Backend {
         task_name: format!("task-{address}"),
@@ -200,7 +200,8 @@ proptest! {
             }
             match names.update(&set, &network, "node-1") {
                 ZoneUpdate::Change(change) => zone.apply(change),
-                ZoneUpdate::Full(_) => prop_assert!(false, "the network is the same"),
+                ZoneUpdate::Full(_) => prop_assert!(false,
+                    "unchanged network should not produce a full update"),
             }
             prop_assert_eq!(&zone, &NetworkRecords::new(&set, &network, "node-1").1);
         }

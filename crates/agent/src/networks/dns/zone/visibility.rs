@@ -8,7 +8,7 @@ use swarm_dns::normalize_name;
 /// The visibility of a service's names on one network.
 pub struct Visibility<'a> {
     endpoint: &'a EndpointAssignment,
-    /// Normalised. The exported names of a scoped service; otherwise its aliases.
+    /// Normalized exported names of a scoped service, or the aliases of an unscoped service.
     listed: BTreeSet<String>,
     /// Whether the network and the service belong to the same stack, or both to none.
     is_own_network: bool,

@@ -1,5 +1,6 @@
-//! Creates a container's `/dev`: a tmpfs with device nodes and symlinks, and the mounts for terminals, shared memory and message
-//! queues. This happens before any requested mount exists, so nothing in `/dev` comes from the image or from a volume.
+//! Creates a container's `/dev`: a tmpfs with device nodes and symlinks, and the mounts for terminals, shared memory and
+//! message queues. This runs before the requested mounts, so neither the image nor a volume can affect the contents of
+//! `/dev`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -46,10 +47,10 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_STRICTATIME;
     mount_at(root, "/dev", "tmpfs", flags, "mode=755,size=65536k")?;
     create_nodes(plan, root)?;
-    create_symlinks(root).map_err(|e| format!("create the symlinks in /dev: {e}"))?;
+    create_symlinks(root).map_err(|e| format!("failed to create symlinks in /dev: {e}"))?;
     if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
         paths::create(root, Path::new(CONSOLE), false)
-            .map_err(|e| format!("create {CONSOLE}: {e}"))?;
+            .map_err(|e| format!("failed to create {CONSOLE}: {e}"))?;
     }
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={}", plan.to_host_id(TTY_GROUP));
     mount_at(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
@@ -71,7 +72,8 @@ pub fn bind_console() -> io::Result<()> {
         .attach(console.as_fd())
 }
 
-/// Creates the device nodes. Of several devices with one path the first is used, so requested devices replace the others.
+/// Creates the device nodes. If several devices have the same path, the first one is used, so requested devices override
+/// the defaults.
 fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
     let requested: Vec<Device> = match &plan.devices {
         Devices::All(files) => files.iter().cloned().chain(device::host_devices()).collect(),
@@ -90,7 +92,7 @@ fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
     });
     requested.chain(defaults).try_for_each(|(source, target, node)| {
         create_node(root, source, target, &node)
-            .map_err(|e| format!("create device {}: {e}", target.display()))
+            .map_err(|e| format!("failed to create device {}: {e}", target.display()))
     })
 }
 
@@ -98,14 +100,14 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
     let target = paths::clean(target);
     let parent = target.parent().filter(|parent| parent.starts_with("/dev"));
     let (Some(parent), Some(name)) = (parent, target.file_name()) else {
-        return Err(io::Error::other("the path must be below /dev"));
+        return Err(io::Error::other("path must be under /dev"));
     };
     let directory = paths::open_exact_dir(root, parent)?;
     let kind = if node.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
     match mknodat(&directory, name, kind, Mode::empty(), makedev(node.major, node.minor)) {
         Ok(()) => {}
         Err(Errno::EXIST) => return Ok(()),
-        // A daemon that itself runs in a user namespace cannot create nodes, but can bind-mount those it has.
+        // A daemon that runs in a user namespace cannot create device nodes, but can bind-mount existing ones.
         Err(Errno::PERM) => {
             let file = paths::create(root, &target, false).map_err(io::Error::other)?;
             return bind_on(&file, source, false, 0);

@@ -1,4 +1,4 @@
-//! Resolves paths beneath a container's root, and decides which targets a mount may have.
+//! Path resolution beneath a container's root, and validation of mount targets.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use crate::inode::descriptor_path;
 
 /// Mount points that every container has.
 const SYSTEM_DIRS: &[&str] = &["/dev", "/proc", "/sys"];
-/// The files in `/dev` that the shim opens or that programs rely on.
+/// Files in `/dev` that the shim opens or that applications depend on.
 const RESERVED_DEVICES: &[&str] =
     &["console", "full", "null", "pts/ptmx", "random", "tty", "urandom", "zero"];
 /// The informational files in `/proc` that a mount may replace, as lxcfs does.
@@ -77,7 +77,7 @@ pub fn open_exact(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Like [`exact`], but creates a missing directory.
+/// Like [`open_exact`], but creates a missing directory.
 pub fn open_exact_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
     if let Some(fd) = open_exact(root, path)? {
         return Ok(fd);
@@ -117,7 +117,7 @@ pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
     Ok(path)
 }
 
-/// Splits a path into the part that exists, with its links resolved, and the rest.
+/// Splits a path into its existing prefix, with symlinks resolved, and the remainder.
 fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), String> {
     for existing in path.ancestors() {
         if let Ok(fd) = root.resolve(existing) {
@@ -125,21 +125,21 @@ fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), String
             return Ok((container_path(root, &fd)?, missing.to_owned()));
         }
     }
-    Err(format!("{} leads nowhere", path.display()))
+    Err(format!("failed to resolve {}", path.display()))
 }
 
 /// Returns the path of an open file within the container.
 pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, String> {
     let (root_path, path) = fs::read_link(descriptor_path(root))
         .and_then(|root_path| Ok((root_path, fs::read_link(descriptor_path(fd))?)))
-        .map_err(|e| format!("resolve a path in the container: {e}"))?;
+        .map_err(|e| format!("failed to resolve container path: {e}"))?;
     let inner = path
         .strip_prefix(&root_path)
         .map_err(|_| format!("{} is outside of the image", path.display()))?;
     Ok(Path::new("/").join(inner))
 }
 
-/// Removes `.` and `..` from a path without looking at the file system.
+/// Removes `.` and `..` components from a path without accessing the filesystem.
 pub fn clean(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for component in path.components() {
@@ -152,7 +152,7 @@ pub fn clean(path: &Path) -> PathBuf {
     clean
 }
 
-/// The kernel's reason alone, without the path.
+/// Returns the OS error description without the path.
 fn error_reason(error: &Error) -> String {
     match error.kind() {
         ErrorKind::OsError(Some(number)) => {

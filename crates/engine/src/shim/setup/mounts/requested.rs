@@ -1,8 +1,9 @@
-//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts, secrets, configs, and the generated
-//! files in `/etc`.
+//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts, secrets, configs, and the
+//! generated files in `/etc`.
 //!
-//! Symlinks in a target are followed within the container, including those in earlier mounts. [`place::check_target`] is applied
-//! to the file descriptor that the mount is attached to. A mount requested below another one is always created inside that one.
+//! Symlinks in a target are followed within the container, including symlinks in earlier mounts. [`paths::check_target`]
+//! is applied to the file descriptor that the mount is attached to. A mount requested below another one is always
+//! created inside that one.
 
 use std::fs;
 use std::io;
@@ -75,7 +76,7 @@ struct Location {
 struct Attached {
     /// The mounts above the current target, outermost first.
     parents: Vec<Location>,
-    /// The bind mounts whose submounts propagate to the host.
+    /// Bind mounts that propagate their submounts to the host.
     shared: Vec<Location>,
 }
 
@@ -133,7 +134,7 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
     let masks = plan.masked_paths.iter().map(|masked_path| Ok(Mount::mask(masked_path)));
     let all = generated.chain(planned).chain(secrets).chain(masks);
     let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
-    // The sort is stable, so a mask stays after a bind mount with the same target.
+    // The sort is stable, so a mask remains after a bind mount with the same target.
     all.sort_by(|a, b| a.target.cmp(&b.target));
     Ok(all)
 }
@@ -220,7 +221,7 @@ impl Mount {
         ))
     }
 
-    /// Opens the mount point, and creates it if it is missing. Returns `None` if there is nothing to mask.
+    /// Opens the mount point, creating it if necessary. Returns `None` if the target of a mask does not exist.
     fn open_target(
         &self,
         root: &Root,

@@ -19,10 +19,10 @@ use crate::profile::{MASKED_PATHS, READONLY_PATHS};
 use crate::shim::open_tree::{Attributes, Tree, set_read_only};
 use crate::spec::Sharing;
 
-/// The cgroup v1 controllers in which programs look up their limits.
+/// The cgroup v1 controllers from which applications read their limits.
 const V1_CONTROLLERS: &[&str] = &["cpu", "cpuacct", "cpu,cpuacct", "cpuset", "memory", "pids"];
 
-/// Mount flags for filesystems that hold neither programs nor devices.
+/// Mount flags for filesystems that contain no executables or devices.
 pub const DATA_ONLY: MsFlags =
     MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
 /// [`DATA_ONLY`] for mount_setattr(2).
@@ -89,7 +89,7 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
             bind_at(root, &source, &hierarchy, read_only)?;
         }
     }
-    paths::open_exact(root, cgroups).map_err(|e| format!("open {CGROUP_ROOT}: {e}"))
+    paths::open_exact(root, cgroups).map_err(|e| format!("failed to open {CGROUP_ROOT}: {e}"))
 }
 
 /// Writes a kernel parameter through the container's procfs.
@@ -100,16 +100,17 @@ pub fn write_sysctl(root: &Root, name: &str, value: &str) -> io::Result<()> {
     File::from(file).write_all(value.as_bytes())
 }
 
-/// Applies the read-only and masked paths of the default profile. A path that is missing, or that a mount has replaced with a
-/// symlink, exposes nothing and is skipped.
+/// Applies the read-only and masked paths of the default profile. Skips paths that are missing or that a mount has
+/// replaced with a symlink, because they expose no data.
 pub fn restrict(root: &Root, cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
     if let Some(tmpfs) = cgroup_tmpfs {
-        set_read_only(tmpfs).map_err(|e| format!("make {CGROUP_ROOT} read-only: {e}"))?;
+        set_read_only(tmpfs)
+            .map_err(|e| format!("failed to remount {CGROUP_ROOT} read-only: {e}"))?;
     }
     let apply = |path: &str, restriction: fn(&OwnedFd) -> io::Result<()>| {
         paths::open_exact(root, Path::new(path))
             .and_then(|fd| fd.as_ref().map_or(Ok(()), restriction))
-            .map_err(|e| format!("restrict access to {path}: {e}"))
+            .map_err(|e| format!("failed to restrict access to {path}: {e}"))
     };
     READONLY_PATHS.iter().try_for_each(|path| apply(path, bind_read_only))?;
     MASKED_PATHS.iter().try_for_each(|path| apply(path, mask))

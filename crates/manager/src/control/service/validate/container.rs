@@ -1,4 +1,4 @@
-//! The container's part of a service's spec.
+//! Validates the container spec.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,9 +12,9 @@ use swarm_api::*;
 use super::{check_duration, invalid};
 use crate::error::ApiError;
 
-/// Maximum bytes of a hostname with its placeholders. Managers parse it for every task.
+/// Maximum size in bytes of a hostname template. Managers parse it for every task.
 const MAX_HOSTNAME_TEMPLATE: usize = 4096;
-/// Shortest interval between health checks.
+/// Minimum health check interval.
 const MIN_HEALTH_INTERVAL: Duration = Duration::from_millis(1);
 
 pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
@@ -22,13 +22,13 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_duration(container.stop_grace_period.as_ref(), "stop grace period")?;
     if container.command == [""] && container.args.is_empty() {
         let message =
-            "the image's entrypoint is cleared, and so is its command: give a command to run";
+            "no command specified: clearing the entrypoint also clears the image's command";
         return Err(ApiError::Invalid(message.into()));
     }
     let probe = container.healthcheck.iter().flat_map(|health| &health.test);
     let mut args = container.command.iter().chain(&container.args).chain(probe);
     if args.any(|arg| arg.contains('\0')) {
-        let message = "a word of the command or of the health check has a zero byte in it";
+        let message = "command and health check arguments must not contain NUL bytes";
         return Err(ApiError::Invalid(message.into()));
     }
     if !container.dir.is_empty() && !container.dir.starts_with('/') {
@@ -74,7 +74,7 @@ fn check_templates(container: &ContainerSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Signals, capabilities and limits, as nodes know them.
+/// Validates signal, capability and ulimit names.
 fn check_kernel_names(container: &ContainerSpec) -> Result<(), ApiError> {
     let signal = &container.stop_signal;
     if !signal.is_empty() && !kernel::is_signal(signal) {
@@ -102,7 +102,7 @@ fn check_env(env: &[String]) -> Result<(), ApiError> {
     match env.iter().find(|e| e.is_empty() || e.starts_with('=') || e.contains('\0')) {
         None => Ok(()),
         Some(value) => {
-            let message = format!("invalid environment variable {value:?}: want NAME=VALUE");
+            let message = format!("invalid environment variable {value:?}: expected NAME=VALUE");
             Err(ApiError::Invalid(message))
         }
     }
@@ -143,7 +143,7 @@ fn check_driver(mount: &Mount) -> Result<(), ApiError> {
 fn check_sharing(mount: &Mount) -> Result<(), ApiError> {
     match mount.volume_labels.get(mount::SHARING_LABEL).map(String::as_str) {
         Some(other) if !mount::SHARING_MODES.contains(&other) => Err(ApiError::Invalid(format!(
-            "volume {}: label {}={other}: want {}",
+            "volume {}: invalid label {}={other}: expected {}",
             mount.source,
             mount::SHARING_LABEL,
             mount::SHARING_MODES.join(" or ")
@@ -156,11 +156,11 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
     match mount.bind_propagation.as_str() {
         "" | "private" | "rprivate" | "slave" | "rslave" => Ok(()),
         mode @ ("shared" | "rshared") => Err(ApiError::Unsupported(format!(
-            "bind propagation {mode} of {} is not built yet",
+            "bind propagation {mode} for {} is not supported",
             mount.target
         ))),
         other => Err(ApiError::Invalid(format!(
-            "invalid bind propagation {other:?} of {}: want [r]private or [r]slave",
+            "invalid bind propagation {other:?} for {}: expected [r]private or [r]slave",
             mount.target
         ))),
     }
@@ -176,7 +176,7 @@ fn check_source(mount: &Mount) -> Result<(), ApiError> {
             let message = format!("invalid tmpfs source {source:?}: must be empty");
             Err(ApiError::Invalid(message))
         }
-        // An empty name makes an anonymous volume. Templates are filled in on the node.
+        // An empty name creates an anonymous volume. Templates are expanded on the node.
         Type::Volume if !source.is_empty() && !source.contains("{{") => {
             name::validate_volume(source).map_err(invalid)
         }
@@ -184,7 +184,7 @@ fn check_source(mount: &Mount) -> Result<(), ApiError> {
     }
 }
 
-/// Refuses two secrets or configs with the same path.
+/// Rejects secrets or configs with duplicate target paths.
 fn check_files(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut paths = BTreeSet::new();
     for secret in &container.secrets {
@@ -201,7 +201,7 @@ fn check_files(container: &ContainerSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The path of the file. Its owner must be a number, as user names are known only inside the image.
+/// Returns the target path. The owner must be numeric because user names can only be resolved inside the image.
 fn target_path<'a>(
     file: Option<&'a FileTarget>,
     kind: &str,
@@ -211,7 +211,7 @@ fn target_path<'a>(
     match [&file.uid, &file.gid].into_iter().find(|id| id.parse::<u32>().is_err()) {
         None => Ok(&file.name),
         Some(value) => Err(ApiError::Invalid(format!(
-            "{kind} {name}: invalid owner {value:?} of its file: want a number"
+            "{kind} {name}: invalid file owner {value:?}: expected a number"
         ))),
     }
 }
@@ -223,17 +223,20 @@ fn insert_target(
     name: &str,
 ) -> Result<(), ApiError> {
     if path.ends_with('/') || path.split('/').any(|part| part == "..") {
-        return Err(ApiError::Invalid(format!("{kind} {name}: target {path:?} is no file path")));
+        return Err(ApiError::Invalid(format!(
+            "{kind} {name}: target {path:?} is not a valid file path"
+        )));
     }
     if paths.contains(&path) {
-        let message = format!("duplicate {kind} target for {name} not allowed: {path} is taken");
+        let message =
+            format!("duplicate {kind} target for {name} not allowed: {path} is already in use");
         return Err(ApiError::Invalid(message));
     }
     paths.insert(path);
     Ok(())
 }
 
-/// Lines of /etc/hosts, name servers and user-set kernel parameters.
+/// Validates the hostname, `/etc/hosts` entries, DNS settings and sysctls.
 fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
     if container.hostname.len() > MAX_HOSTNAME_TEMPLATE {
         return Err(invalid(format!("the hostname is longer than {MAX_HOSTNAME_TEMPLATE} bytes")));
@@ -243,22 +246,28 @@ fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
         name::validate_hostname(&outline).map_err(invalid)?;
     }
     if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
-        return Err(ApiError::Invalid(format!("invalid host entry {value:?}: want \"IP NAME\"")));
+        return Err(ApiError::Invalid(format!(
+            "invalid host entry {value:?}: expected \"IP NAME\""
+        )));
     }
     let servers = container.dns.iter().flat_map(|d| &d.nameservers);
     if let Some(value) = servers.into_iter().find(|s| s.parse::<IpAddr>().is_err()) {
-        return Err(ApiError::Invalid(format!("invalid dns server {value:?}: want an IP address")));
+        return Err(ApiError::Invalid(format!(
+            "invalid dns server {value:?}: expected an IP address"
+        )));
     }
     let entries = container.dns.iter().flat_map(|d| d.search.iter().chain(&d.options));
     if let Some(value) =
         entries.into_iter().find(|w| w.is_empty() || w.contains(char::is_whitespace))
     {
-        let message = format!("invalid dns search domain or option {value:?}: want one word each");
+        let message = format!(
+            "invalid dns search domain or option {value:?}: must not be empty or contain whitespace"
+        );
         return Err(ApiError::Invalid(message));
     }
     if let Some(value) = container.sysctls.keys().find(|k| !k.contains('.')) {
         return Err(ApiError::Invalid(format!(
-            "invalid sysctl {value:?}: want a name such as a.b.c"
+            "invalid sysctl {value:?}: expected a name such as a.b.c"
         )));
     }
     Ok(())

@@ -9,7 +9,7 @@ use super::invalid;
 use crate::control::service::ports;
 use crate::error::ApiError;
 
-/// Longest idle timeout in seconds: nodes forget silent connections after this time anyway.
+/// Maximum idle timeout in seconds. Nodes expire idle connections after this time regardless.
 const MAX_IDLE_SECS: i64 = 5 * 24 * 3600;
 /// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
 /// these entries pairwise.
@@ -52,13 +52,13 @@ fn check_proxy(port: &PortConfig, tcp_targets: &HashMap<u32, usize>) -> Result<(
         Err(ApiError::Invalid(message))
     };
     if port.protocol() != Protocol::Tcp {
-        return reject("must be tcp: the PROXY protocol tells who a connection comes from");
+        return reject("must be tcp: the PROXY protocol is connection-oriented");
     }
     if port.mode() != PublishMode::Ingress {
         return reject("must be published with mode ingress or local, not host");
     }
     if port.published == 0 {
-        return reject("must have a published port: the task is told it");
+        return reject("must have a published port, which the PROXY header includes");
     }
     match tcp_targets.get(&port.target) {
         Some(1) => Ok(()),
@@ -80,23 +80,25 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
         return Err(invalid(message));
     }
     if port.local && !ingress {
-        return Err(invalid("EndpointSpec: a port is published with mode host or local, not both"));
+        return Err(invalid(
+            "EndpointSpec: a port can be published with mode host or local, but not both",
+        ));
     }
     if port.protocol() == Protocol::Sctp {
         return Err(ApiError::Unsupported(format!(
-            "port {}/sctp: publishing sctp ports is not built yet: tcp and udp are",
+            "port {}/sctp: publishing sctp ports is not supported; supported protocols: tcp, udp",
             port.target
         )));
     }
     match port.host_ip.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => Ok(()),
         Ok(IpAddr::V6(address)) => Err(ApiError::Unsupported(format!(
-            "port {} on {address}: publishing on IPv6 addresses is not built yet",
+            "port {} on {address}: publishing on IPv6 addresses is not supported",
             port.published
         ))),
         Err(_) if port.host_ip.is_empty() => Ok(()),
         Err(_) => Err(ApiError::Invalid(format!(
-            "EndpointSpec: invalid host address \"{}\": want an IP address",
+            "EndpointSpec: invalid host address \"{}\": expected an IP address",
             port.host_ip
         ))),
     }
@@ -110,8 +112,8 @@ fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
         endpoint.lb_policy() != LbPolicy::RoundRobin || endpoint.idle_timeout.is_some();
     if is_customized && endpoint.mode() == EndpointMode::Dnsrr {
         return Err(invalid(
-            "EndpointSpec: a load-balancing policy or idle timeout can't be used with dnsrr mode: \
-             clients connect to the tasks themselves",
+            "EndpointSpec: a load-balancing policy or idle timeout can't be used with dnsrr \
+             mode: clients connect directly to tasks",
         ));
     }
     match &endpoint.idle_timeout {

@@ -1,4 +1,4 @@
-//! Validates what only jobs may have, and what they may not have.
+//! Validates job-specific settings.
 
 use swarm_api::ServiceSpec;
 
@@ -6,7 +6,7 @@ use super::invalid;
 use crate::error::ApiError;
 use crate::reconcile::cron::CronSchedule;
 
-/// Most finished runs that a job may keep. They are stored with their tasks.
+/// Maximum number of finished runs retained per job. Runs are stored with their tasks.
 const MAX_HISTORY: u32 = 100;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
@@ -15,11 +15,11 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     let Some(schedule) = &spec.schedule else { return Ok(()) };
     if !spec.is_job() {
-        return Err(invalid("only jobs have a schedule: want mode replicated-job or global-job"));
+        return Err(invalid("a schedule requires mode replicated-job or global-job"));
     }
     if schedule.history_limit > MAX_HISTORY {
         let message = format!(
-            "history {} is more than the {MAX_HISTORY} runs allowed",
+            "job history {} exceeds the limit of {MAX_HISTORY} runs",
             schedule.history_limit
         );
         return Err(ApiError::Invalid(message));

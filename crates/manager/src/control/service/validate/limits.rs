@@ -1,4 +1,4 @@
-//! Limits the size of a service's spec. Every task contains most of it, and every manager stores every task.
+//! Size limits for service specs. Each task embeds most of the spec, and every manager stores every task.
 
 use prost::Message;
 use swarm_api::ServiceSpec;
@@ -6,25 +6,25 @@ use swarm_api::limits::OBJECT_BYTES;
 
 use crate::error::ApiError;
 
-/// Most entries of one list.
+/// Maximum number of entries per list.
 const MAX_ENTRIES: usize = 1000;
 
-/// Refuses a spec that is too large, naming the list that is too long.
+/// Rejects an oversized spec. The error identifies the list that is too long, if any.
 pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let lists = lists(spec);
     if let Some((field, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES) {
         let hint = match field {
-            "ports" => "; a task on the host's network (--network host) has all of its node's",
+            "ports" => "; use --network host to expose all ports on the node",
             _ => "",
         };
-        let message = format!("{count} {field} are more than the {MAX_ENTRIES} allowed{hint}");
+        let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES}{hint}");
         return Err(ApiError::Invalid(message));
     }
     match spec.encoded_len() {
         0..=OBJECT_BYTES => Ok(()),
         bytes => Err(ApiError::Invalid(format!(
-            "its spec has {bytes} bytes, more than the {OBJECT_BYTES} allowed: put large data into \
-             configs"
+            "spec is {bytes} bytes, which exceeds the limit of {OBJECT_BYTES}: put large data \
+             into configs"
         ))),
     }
 }
@@ -34,7 +34,7 @@ pub fn list_entries(spec: &ServiceSpec) -> usize {
     lists(spec).into_iter().map(|(_, count)| count).sum()
 }
 
-/// All lists of a spec with their lengths.
+/// Returns the name and length of each list in a spec.
 fn lists(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
     let mut lists = vec![
         ("ports", spec.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len())),

@@ -1,13 +1,14 @@
-//! Validates the networks of a service as far as that is possible without the store.
+//! Validates a service's network attachments without accessing the store.
 
 use swarm_api::{EndpointSpec, NetworkAttachmentConfig, PortConfig};
 
 use crate::error::ApiError;
 
-/// A task on one of these networks cannot be on another one.
+/// Networks that cannot be combined with any other network.
 const EXCLUSIVE: [&str; 2] = ["host", "none"];
 
-/// How options begin that Docker's networks know. Others do nothing there either: the user is warned of them.
+/// Prefix of the driver options that Docker recognizes. Other options have no effect in Docker either and only produce a
+/// warning.
 const DOCKER_OPTION_PREFIX: &str = "com.docker.";
 
 pub fn check(
@@ -19,8 +20,8 @@ pub fn check(
         let mut options = network.driver_opts.iter();
         if let Some((key, value)) = options.find(|(key, _)| key.starts_with(DOCKER_OPTION_PREFIX)) {
             return Err(ApiError::Unsupported(format!(
-                "network {name}: driver option {key}={value} of a service's network is not built \
-                 yet"
+                "network {name}: driver option {key}={value} is not supported for service \
+                 attachments"
             )));
         }
         if !EXCLUSIVE.contains(&name.as_str()) {
@@ -28,14 +29,14 @@ pub fn check(
         }
         if let Some(other) = networks.iter().find(|other| other.target != *name) {
             return Err(ApiError::Invalid(format!(
-                "network {name} cannot be combined with network {}: attach to one of them",
+                "network {name} cannot be combined with network {}: attach to only one of them",
                 other.target
             )));
         }
         if endpoint.iter().flat_map(|e| &e.ports).any(PortConfig::is_ingress) {
             return Err(ApiError::Invalid(format!(
-                "a service on network {name} cannot publish ports in ingress mode: its tasks are \
-                 in no network of the swarm; use mode=host or another network"
+                "a service on network {name} cannot publish ports in ingress mode because its \
+                 tasks are not attached to a swarm network; use mode=host or another network"
             )));
         }
     }

@@ -48,7 +48,7 @@ fn job_defaults_to_restart_on_failure() {
     let restart = filled.task.unwrap().restart.unwrap();
     assert_eq!(restart.condition(), RestartCondition::OnFailure);
     let Some(service_spec::Mode::ReplicatedJob(mode)) = filled.mode else { unreachable!() };
-    assert_eq!(mode.max_concurrent, 3, "all at a time where nothing is said");
+    assert_eq!(mode.max_concurrent, 3, "max_concurrent should default to total_completions");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn validates_volume_sharing_label() {
         ..Mount::default()
     };
     let message = validation_error(|s| container(s).mounts = vec![mount("single")]);
-    let expected = "volume db: label swarm.sharing=single: want all or onewriter";
+    let expected = "volume db: invalid label swarm.sharing=single: expected all or onewriter";
     assert_eq!(message, format!("service web: {expected}"));
     for sharing in ["all", "onewriter"] {
         let mut spec = spec();
@@ -157,7 +157,7 @@ fn rejects_invalid_image_reference() {
 
 fn assert_rejected(expected: &str, change: impl FnOnce(&mut ServiceSpec)) {
     let message = validation_error(change);
-    assert!(message.contains(expected), "want {expected:?} in: {message}");
+    assert!(message.contains(expected), "expected {expected:?} in: {message}");
 }
 
 #[test]
@@ -197,12 +197,12 @@ fn rejects_invalid_container_settings() {
         container(s).ulimits.push(Ulimit { name: "files".into(), soft: 1, hard: 2 });
     });
     for line in ["10.0.0.1\tdb", "10.0.0.1  db", "10.0.0.1 ", "db 10.0.0.1", "10.0.0.1"] {
-        assert_rejected("want \"IP NAME\"", |s| container(s).hosts.push(line.into()));
+        assert_rejected("expected \"IP NAME\"", |s| container(s).hosts.push(line.into()));
     }
     assert_rejected("{{ is not closed", |s| container(s).hostname = "{{.Task.Slot".into());
     assert_rejected("directory \"app\" must be", |s| container(s).dir = "app".into());
     assert_rejected("invalid hostname", |s| container(s).hostname = "x\n6.6.6.6 a.com".into());
-    assert_rejected("want a number", |s| {
+    assert_rejected("expected a number", |s| {
         let file = Some(FileTarget { uid: "root".into(), mode: 0o400, ..FileTarget::default() });
         let secret = SecretReference { secret_name: "a".into(), file, ..Default::default() };
         container(s).secrets.push(secret);
@@ -225,7 +225,7 @@ fn validates_log_options() {
         spec.task.as_mut().unwrap().log_driver = Some(driver);
         service(spec).map(drop).map_err(|r| r.to_string())
     };
-    // A tag is known to the driver, and changes nothing here.
+    // The driver accepts `tag`, which has no effect.
     for (key, value) in [("max-size", "10m"), ("max-file", "3"), ("tag", "{{.Name}}")] {
         driver(key, value).unwrap();
     }
@@ -252,7 +252,7 @@ fn host_network_excludes_other_networks_and_ingress() {
         attach(s, &["host"]);
         ports(s, EndpointMode::Vip, vec![port(8080)]);
     });
-    assert_rejected("driver option com.docker.a=b of a service's network is not built yet", |s| {
+    assert_rejected("driver option com.docker.a=b is not supported", |s| {
         attach(s, &["app"]);
         let networks = &mut s.task.as_mut().unwrap().networks;
         networks[0].driver_opts.insert("com.docker.a".into(), "b".into());
@@ -289,7 +289,7 @@ fn rejects_invalid_endpoint_settings() {
         }
     };
     let sctp = PortConfig { protocol: Protocol::Sctp.into(), ..port(80) };
-    assert_rejected("sctp ports is not built", endpoint(sctp, |_| {}));
+    assert_rejected("sctp ports is not supported", endpoint(sctp, |_| {}));
     let v6 = PortConfig { host_ip: "::1".into(), ..port(80) };
     assert_rejected("::1", endpoint(v6, |_| {}));
     let name = PortConfig { host_ip: "localhost".into(), ..port(80) };
@@ -348,23 +348,20 @@ fn limits_published_port_count() {
     ports(&mut valid, EndpointMode::Vip, range(1000));
     service(valid).unwrap();
     let error = validation_error(|s| ports(s, EndpointMode::Vip, range(65_535)));
-    assert!(
-        error.starts_with("service web: 65535 ports are more than the 1000 allowed"),
-        "{error}"
-    );
+    assert!(error.starts_with("service web: 65535 ports exceed the limit of 1000"), "{error}");
 }
 
 #[test]
 fn rejects_oversized_lists_and_specs() {
-    assert_rejected("100000 placement constraints are more than the 1000 allowed", |s| {
+    assert_rejected("100000 placement constraints exceed the limit of 1000", |s| {
         let constraints = vec!["node.role==worker".to_owned(); 100_000];
         let placement = Placement { constraints, ..Placement::default() };
         s.task.as_mut().unwrap().placement = Some(placement);
     });
-    assert_rejected("100000 host entries are more than", |s| {
+    assert_rejected("100000 host entries exceed the limit", |s| {
         container(s).hosts = vec!["10.0.0.1 a".into(); 100_000];
     });
-    assert_rejected("100000 dependencies are more than", |s| {
+    assert_rejected("100000 dependencies exceed the limit", |s| {
         s.depends_on = vec![Dependency::default(); 100_000];
     });
     assert_rejected("put large data into configs", |s| {

@@ -62,7 +62,7 @@ async fn exports_only_owned_and_admin_granted_names() {
     let web = create_service(&ci, on_shared("shop_web", "shop", &aliases)).await.unwrap();
     assert_eq!(visible(web), ["shop_api", "shop_web"]);
 
-    // An admin's update does not publish the operator's aliases, only its own additions.
+    // An admin's update exports only the aliases that it adds, not the operator's aliases.
     let add = |alias: &'static str| {
         move |spec: &mut ServiceSpec| {
             spec.task.as_mut().unwrap().networks[0].aliases.push(alias.into())
@@ -147,7 +147,7 @@ async fn unscoped_operator_cannot_access_system_objects() {
         create_service(&ci, spec(id::short(&registry.id)))
             .await
             .unwrap_err()
-            .contains("matches an id")
+            .contains("matches an ID")
     );
     create_service(&ci, spec("web")).await.unwrap();
 }

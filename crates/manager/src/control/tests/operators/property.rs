@@ -1,5 +1,5 @@
-//! Property: no sequence of an operator's calls changes what another stack's names resolve to,
-//! whether those names are created before or after the calls.
+//! Property test: no sequence of operator requests changes how another stack's names resolve, whether these names are
+//! created before or after the requests.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -68,7 +68,7 @@ fn step() -> impl Strategy<Value = Step> {
     (call, select(STACKS), select(NAMES), select(NAMES))
 }
 
-/// Sends a request. It may be denied: only its effect matters.
+/// Sends a request and ignores the result; only its effect matters.
 async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, other): Step) {
     let service = |name, stack, alias| {
         let mut spec = stack_service(name, stack);
@@ -113,7 +113,7 @@ async fn apply(root: &ControlContext, ci: &ControlContext, (call, stack, name, o
     }
 }
 
-/// The stack, name, id and version of the objects of one kind.
+/// Returns the stack, name, ID and version of each object of one kind.
 fn objects<T: Stored>(view: &View) -> impl Iterator<Item = (String, String, String, u64)> {
     view.all::<T>().map(|object| {
         let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));

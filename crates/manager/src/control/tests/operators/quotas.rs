@@ -24,7 +24,7 @@ async fn default_quota_limits_operators_but_not_admins() {
     let (root, ci) = contexts(&["shop"]).await;
     assert_exceeds(create_service(&ci, scaled("shop_web", "shop", 1_000_000)).await, "replicas");
     create_service(&root, scaled("shop_web", "shop", 2000)).await.unwrap();
-    // Reducing usage is allowed even while the stack stays above its quota.
+    // Reducing usage is allowed even if the stack remains above its quota.
     edit(&ci, "shop_web", |spec| spec.mode = replicas(1500)).await.unwrap();
     assert_exceeds(roll_back(&ci, "shop_web").await, "replicas");
     set(&root, "shop", Resource::Replicas, UNLIMITED).await;
@@ -181,7 +181,7 @@ async fn bounds_work_per_transaction() {
         service::batch_update(&ci, request).await.map(drop).map_err(|error| error.to_string())
     };
     let error = change((0..21).map(with_volumes).collect(), Vec::new()).await.unwrap_err();
-    assert!(error.contains("deploy fewer services at once"), "{error}");
+    assert!(error.contains("deploy fewer services per request"), "{error}");
     change((0..19).map(with_volumes).collect(), Vec::new()).await.unwrap();
     let spec = with_volumes(0).spec;
     let update = UpdateServiceRequest { service_id: "shop_0".into(), spec, ..Default::default() };

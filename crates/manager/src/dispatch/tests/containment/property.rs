@@ -10,7 +10,7 @@ use swarm_api::{Assignment, Resources, TaskUsage, UsageSample};
 
 use super::*;
 
-/// Names that belong to others, look like theirs, or are free.
+/// Names that belong to other objects, resemble them, or are unused.
 const NAMES: &[&str] = &["w2", "w1", "M1", "m1", "victim0", VICTIM, "web", "db", "a.example.com"];
 const ADDRESSES: &[&str] = &["192.0.2.3", "192.0.2.3", "192.0.2.1", "192.0.2.2", "192.0.2.9"];
 const PORTS: &[u32] = &[8080, 8081, 2377];
@@ -80,12 +80,12 @@ struct ProtectedState {
 }
 
 impl Fixture {
-    /// Sends a message. The managers are free to reject it.
+    /// Sends a message, which the managers may reject.
     async fn send(&mut self, message: Message) {
         let (session_id, dispatcher) = (self.agents[0].session.clone(), &self.term.dispatcher);
         match message {
             Message::Register(description) => {
-                // After a rejection the attacker needs a session to go on.
+                // After a rejection, the attacker needs a valid session to continue.
                 self.agents[0] = match self.register(ATTACKER, description).await {
                     Ok(agent) => agent,
                     Err(_) => self.register(ATTACKER, honest("w2", "192.0.2.3")).await.unwrap(),

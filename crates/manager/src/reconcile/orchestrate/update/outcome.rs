@@ -1,4 +1,4 @@
-//! How an update ends: completed, paused or rolled back.
+//! Update outcomes: completed, paused or rolled back.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::reconcile::revision;
 use crate::reconcile::slot::{self_terminated, status_at};
 
 impl Update<'_> {
-    /// All is done but what cannot be.
+    /// Pauses the update when only slots that cannot be retried remain.
     pub fn pause(&self, pass: &mut Pass<'_>, slot: &str) {
         let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackPaused, "rollback")
@@ -23,8 +23,8 @@ impl Update<'_> {
             (UpdateState::UpdatePaused, "update")
         };
         let message = format!(
-            "{operation} paused: the new task of {slot} failed, and its restart policy has it not tried \
-             again; the old one goes on"
+            "{operation} paused: the new task of {slot} failed and its restart policy allows no \
+             retry; the old task keeps running"
         );
         set_status(pass, self.service.clone(), state, &message);
     }
@@ -49,7 +49,7 @@ impl Update<'_> {
         or_default(self.config.monitor.as_ref(), defaults::UPDATE_MONITOR)
     }
 
-    /// A task that failed, if too many of this update's did.
+    /// Returns the ID of a failed task if the update exceeded its maximum failure ratio.
     pub fn too_many_failures(&self, slots: &[SlotUpdate]) -> Option<String> {
         if !self.rolling_back && self.config.failure_action() == FailureAction::FailureContinue {
             return None;
@@ -57,13 +57,13 @@ impl Update<'_> {
         let failed: Vec<&Task> =
             slots.iter().flat_map(|s| &s.created).filter(|t| self.is_failure(t)).collect();
         let total = slots.iter().filter(|s| s.is_dirty || !s.created.is_empty()).count().max(1);
-        #[expect(clippy::cast_precision_loss, reason = "a ratio of counts far below 2^24")]
+        #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
         let too_many = ratio > self.config.max_failure_ratio;
         failed.last().filter(|_| too_many).map(|t| t.id.clone())
     }
 
-    /// Ended by itself before it ran, or soon after.
+    /// Returns whether the task terminated on its own before running or within the monitor period.
     fn is_failure(&self, task: &Task) -> bool {
         let within_monitor = || match task.running_since.as_ref() {
             None => true,
@@ -82,12 +82,12 @@ impl Update<'_> {
         let mut service = self.service.clone();
         let previous = self.service.previous_spec.as_ref().filter(|_| rolls_back);
         if let Some(missing) = previous.and_then(|spec| reference::find_missing(pass, spec)) {
-            let message = format!("update paused {reason}; it cannot be rolled back: {missing}");
+            let message = format!("update paused {reason}; cannot roll back: {missing}");
             return set_status(pass, service, UpdateState::UpdatePaused, &message);
         }
         if let Some(previous) = service.previous_spec.take_if(|_| rolls_back) {
             revision::replace(&mut service, previous, from_nanos(pass.now));
-            // It has been tried and is not to be gone back to.
+            // Do not keep the failed spec as a rollback target.
             service.previous_spec = None;
             service.spec_version = std::mem::take(&mut service.previous_spec_version);
             service.dependencies_met_version = Some(service.spec_version);

@@ -1,4 +1,4 @@
-//! One slot as an update sees it.
+//! Per-slot state of a rolling update.
 
 use swarm_api::{Node, Service, Task, TaskState};
 
@@ -7,28 +7,28 @@ use crate::reconcile::slot::restart_policy::should_restart;
 use crate::reconcile::slot::up_to_date::matches_spec;
 use crate::reconcile::slot::{Slot, self_terminated, slots};
 
-/// One slot as an update sees it.
+/// A slot's tasks, classified for an update.
 pub struct SlotUpdate {
     pub slot: Slot,
-    /// Wanted tasks that are out of date.
+    /// Active tasks that are outdated.
     pub old: Vec<Task>,
-    /// Wanted tasks that are up to date.
+    /// Active tasks that are up to date.
     pub new: Vec<Task>,
-    /// Out of date, and nothing up to date is there yet.
+    /// Whether the slot is outdated and has no up-to-date task yet.
     pub is_dirty: bool,
-    /// Its tasks made by this update, oldest first.
+    /// Tasks created by this update, oldest first.
     pub created: Vec<Task>,
 }
 
 impl SlotUpdate {
-    /// Its new task failed, and no other one is to come. The old one may go on.
+    /// Returns whether the new task failed and will not be retried. The old task keeps running.
     pub fn is_abandoned(&self) -> bool {
         let failed = self.created.last().filter(|t| self_terminated(t));
         !self.old.is_empty() && failed.is_some_and(|t| !should_restart(t, &self.created))
     }
 }
 
-/// The slots of the service; those of a global service on nodes that are down are left out.
+/// Returns the service's slots, excluding global slots on nodes that are down.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let global = service.is_global();
     let unreachable = |slot: &Slot| global && pass.node(&slot.node_id).is_none_or(Node::is_down);

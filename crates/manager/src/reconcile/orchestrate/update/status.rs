@@ -1,4 +1,4 @@
-//! The update's status in the service, as users read it.
+//! User-visible update status of a service.
 
 use swarm_api::time::from_nanos;
 use swarm_api::{Service, UpdateOrder, UpdateState, UpdateStatus};
@@ -6,13 +6,13 @@ use swarm_api::{Service, UpdateOrder, UpdateState, UpdateStatus};
 use crate::reconcile::pass::Pass;
 use crate::reconcile::slot::exclusivity_reason;
 
-/// Notes that an update begins.
+/// Marks the update as started.
 pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
     let message = progress_message(pass, service, None);
     set_status(pass, service.clone(), UpdateState::Updating, &message);
 }
 
-/// Has the status say what an update waits for, or that it goes on.
+/// Updates the status message with the reason the update is waiting, if any.
 pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason: Option<&str>) {
     let message = progress_message(pass, service, wait_reason);
     let mut service = service.clone();
@@ -30,8 +30,8 @@ fn progress_message(pass: &Pass<'_>, service: &Service, wait_reason: Option<&str
     }
 }
 
-/// Why old tasks stop first although new ones were to start first, in words to add to a message. Of several reasons the one
-/// that was found first.
+/// Returns a message suffix that explains why a start-first update fell back to stop-first, or an empty string. The
+/// earliest reason is used.
 pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     if service.update_config().is_none_or(|c| c.order() != UpdateOrder::StartFirst) {
         return String::new();
@@ -45,7 +45,7 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     reason.map_or_else(String::new, |reason| format!(" (stop-first: {reason})"))
 }
 
-/// Writes the service with this update status; the time of the start is kept unless something begins.
+/// Sets the service's update status. The start time is reset only when an update or rollback starts.
 pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState, message: &str) {
     let now = Some(from_nanos(pass.now));
     let is_start = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);

@@ -1,4 +1,4 @@
-//! Lookups in networks with a service whose names are scoped to its stack.
+//! Lookups in networks that contain a service with stack-scoped names.
 
 use proptest::sample::{select, subsequence};
 use swarm_api::{Annotations, stack};
@@ -22,7 +22,7 @@ const NAMES: &[&str] = &[
     "api.example.com",
 ];
 
-/// A service with one task. Its virtual address ends in `host`.
+/// Creates a service with one task. The last octet of its virtual IP is `host`.
 fn service(stack: &str, name: &str, network: &str, host: u8) -> EndpointAssignment {
     let task = Backend {
         task_name: format!("{name}.1.t1"),
