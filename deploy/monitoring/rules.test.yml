@@ -19,9 +19,9 @@ tests:
         values: 3x9 2x10
     alert_rule_test:
       - eval_time: 9m
-        alertname: SwarmManagerLost
+        alertname: SwarmManagerUnreachable
       - eval_time: 13m
-        alertname: SwarmManagerLost
+        alertname: SwarmManagerUnreachable
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -37,7 +37,7 @@ tests:
             exp_annotations:
               summary: The cluster will lose quorum if another manager fails
       - eval_time: 13m
-        alertname: SwarmWithoutLeader
+        alertname: SwarmNoLeader
 
   - name: missing leader and frequent elections fire alerts
     interval: 1m
@@ -50,9 +50,9 @@ tests:
         values: 1x4 2+1x10
     alert_rule_test:
       - eval_time: 4m
-        alertname: SwarmWithoutLeader
+        alertname: SwarmNoLeader
       - eval_time: 7m
-        alertname: SwarmWithoutLeader
+        alertname: SwarmNoLeader
         exp_alerts:
           - exp_labels:
               severity: critical
@@ -60,9 +60,9 @@ tests:
               summary: The cluster has no leader
               description: Existing tasks keep running but cannot be replaced or updated. Run 'swarmctl info' on a manager for details.
       - eval_time: 4m
-        alertname: SwarmLeaderUnsteady
+        alertname: SwarmFrequentLeaderElections
       - eval_time: 9m
-        alertname: SwarmLeaderUnsteady
+        alertname: SwarmFrequentLeaderElections
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -87,9 +87,9 @@ tests:
         values: 1x10 0x9
     alert_rule_test:
       - eval_time: 5m
-        alertname: SwarmServiceShort
+        alertname: SwarmServiceReplicasMissing
       - eval_time: 9m
-        alertname: SwarmServiceShort
+        alertname: SwarmServiceReplicasMissing
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -148,7 +148,7 @@ tests:
               summary: 'Nodes down: 1'
               description: "List the nodes with 'swarmctl node ls'. Remove permanently failed nodes with 'swarmctl node rm'."
       - eval_time: 8m
-        alertname: SwarmNodeAlone
+        alertname: SwarmNodeDisconnected
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -157,7 +157,7 @@ tests:
               summary: Node w2 cannot connect to any manager
               description: The node's tasks have been rescheduled. Run 'swarmctl info' on the node for details.
       - eval_time: 11m
-        alertname: SwarmDiskFillsUp
+        alertname: SwarmDiskUsageHigh
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -165,7 +165,7 @@ tests:
             exp_annotations:
               summary: The disk on node w2 is 95% full
       - eval_time: 11m
-        alertname: SwarmMemoryShort
+        alertname: SwarmMemoryUsageHigh
         exp_alerts:
           - exp_labels:
               severity: warning

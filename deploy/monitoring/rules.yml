@@ -2,7 +2,7 @@
 groups:
   - name: swarm-managers
     rules:
-      - alert: SwarmWithoutLeader
+      - alert: SwarmNoLeader
         expr: max(swarm_raft_leader) == 0
         for: 1m
         labels:
@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: The cluster has no leader
           description: Existing tasks keep running but cannot be replaced or updated. Run 'swarmctl info' on a manager for details.
-      - alert: SwarmManagerLost
+      - alert: SwarmManagerUnreachable
         expr: max(swarm_raft_members) - max(swarm_raft_members_reachable) > 0
         for: 2m
         labels:
@@ -24,7 +24,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster will lose quorum if another manager fails
-      - alert: SwarmLeaderUnsteady
+      - alert: SwarmFrequentLeaderElections
         expr: max(changes(swarm_raft_term[15m])) > 4
         labels:
           severity: warning
@@ -49,7 +49,7 @@ groups:
         annotations:
           summary: 'Nodes down: {{ $value }}'
           description: "List the nodes with 'swarmctl node ls'. Remove permanently failed nodes with 'swarmctl node rm'."
-      - alert: SwarmNodeAlone
+      - alert: SwarmNodeDisconnected
         expr: swarm_node_session == 0
         for: 2m
         labels:
@@ -57,14 +57,14 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} cannot connect to any manager
           description: The node's tasks have been rescheduled. Run 'swarmctl info' on the node for details.
-      - alert: SwarmDiskFillsUp
+      - alert: SwarmDiskUsageHigh
         expr: swarm_node_disk_used_bytes / swarm_node_disk_size_bytes > 0.9
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: The disk on node {{ $labels.node }} is {{ $value | humanizePercentage }} full
-      - alert: SwarmMemoryShort
+      - alert: SwarmMemoryUsageHigh
         expr: swarm_node_memory_used_bytes / swarm_node_memory_size_bytes > 0.95
         for: 5m
         labels:
@@ -74,7 +74,7 @@ groups:
 
   - name: swarm-services
     rules:
-      - alert: SwarmServiceShort
+      - alert: SwarmServiceReplicasMissing
         expr: max by (service) (swarm_service_replicas_desired) - max by (service) (swarm_service_replicas_running) > 0
         for: 5m
         labels:

@@ -69,10 +69,10 @@ fn exhausted_network_reports_error_and_expands_live() {
     cluster.create_web("web", "--network tiny --replicas 4");
     // The gateway, the VIP and two nodes use four of the six addresses.
     cluster.wait_running("m1", "web", 2);
-    let pending = cluster.wait_error("m1", "web", "no address is free");
+    let pending = cluster.wait_error("m1", "web", "no free address");
     assert_eq!(
         pending.error,
-        "no address is free in network tiny (10.77.0.0/29, 6 of 6 in use): grow it with 'swarmctl \
+        "no free address in network tiny (10.77.0.0/29, 6 of 6 in use): expand it with 'swarmctl \
          network update --add-subnet CIDR tiny', or remove services or tasks from it"
     );
     let before = cluster.service_containers("web");
@@ -80,8 +80,8 @@ fn exhausted_network_reports_error_and_expands_live() {
     let free = ctl(&cluster, "network df --format '{{.Name}} {{.Size}} {{.Free}}' tiny");
     assert_eq!(free, "tiny 6 0");
     let output = ctl(&cluster, "network df --scale web=6 tiny");
-    assert!(output.contains("web=6 takes up to 2 addresses of network tiny"), "{output}");
-    assert!(output.contains("0 are free, 2 too few"), "{output}");
+    assert!(output.contains("web=6 requires up to 2 addresses in network tiny"), "{output}");
+    assert!(output.contains("0 free, 2 short"), "{output}");
     assert_eq!(ctl(&cluster, "network update --add-subnet 10.78.0.0/24 tiny"), "tiny");
     cluster.wait_running("m1", "web", 4);
     let after = cluster.service_containers("web");
@@ -174,25 +174,20 @@ fn subnet_allocation_avoids_host_routes_and_reports_overlaps() {
         });
     }
     let created = cluster.shell("m1", "swarmctl network create --subnet 10.0.2.0/25 db");
-    let warning =
-        "subnet 10.0.2.0/25 overlaps with 10.0.2.0/24, which node m1 reaches by a route of its own";
+    let warning = "subnet 10.0.2.0/25 overlaps with host route 10.0.2.0/24 on node m1";
     assert!(created.stderr.contains(warning), "{created:?}");
     cluster.create_idle("user", "--network one");
     cluster.wait_running("m1", "user", 1);
     route("10.0.3.128/25");
     let doctor = cluster.ctl("m1", &["doctor"]);
     let output = format!("{}{}", doctor.stdout, doctor.stderr);
-    assert!(output.contains("its subnet 10.0.3.0/24 overlaps with 10.0.3.128/25"), "{output}");
+    assert!(output.contains("subnet 10.0.3.0/24 overlaps host route 10.0.3.128/25"), "{output}");
     // New networks must avoid this route without a daemon restart.
     route("10.0.4.0/24");
     eventually("the route is reported to the managers", || {
         let created = cluster.shell("m1", "swarmctl network create --subnet 10.0.4.0/24 probe");
         ctl(&cluster, "network rm probe");
-        if created.stderr.contains("10.0.4.0/24, which node m1") {
-            Ok(())
-        } else {
-            Err(created.stderr)
-        }
+        if created.stderr.contains("10.0.4.0/24 on node m1") { Ok(()) } else { Err(created.stderr) }
     });
 }
 
@@ -204,7 +199,7 @@ fn networks_with_same_subnet_are_isolated() {
             "swarmctl network create --subnet 10.77.0.0/24 --opt encrypted=false {network}"
         );
         let output = cluster.shell("m1", &line);
-        let warned = output.stderr.contains("no service can be on both");
+        let warned = output.stderr.contains("a service cannot attach to both");
         assert_eq!(warned, network == "blue", "{output:#?}");
         output.ok();
         cluster.create_web(network, &format!("--network {network} --constraint node.hostname==w1"));
@@ -266,7 +261,7 @@ fn custom_address_pool_is_used_and_exhaustion_reported() {
     cluster.shell("m1", &format!("{init} 24")).ok();
     cluster.load_busybox("m1");
     let info = ctl(&cluster, "info");
-    assert!(info.contains("Default Address Pools:\n  10.20.0.0/23, a /24 each"), "{info}");
+    assert!(info.contains("Default Address Pools:\n  10.20.0.0/23 (subnet size /24)"), "{info}");
     ctl(&cluster, "network create --opt encrypted=false second");
     eventually("the second subnet is allocated", || {
         let line = "network inspect --format '{{json .IPAM.Config}}' second";
@@ -279,6 +274,6 @@ fn custom_address_pool_is_used_and_exhaustion_reported() {
     assert_eq!(fields[1..], ["/24", "2", "2", "0"], "{df}");
     ctl(&cluster, "network create --opt encrypted=false third");
     cluster.create_idle("lost", "--network third");
-    let pending = cluster.wait_error("m1", "lost", "no subnet is free for network third");
+    let pending = cluster.wait_error("m1", "lost", "no free subnet for network third");
     assert!(pending.error.contains("pool 10.20.0.0/23, /24 each"), "{pending:?}");
 }

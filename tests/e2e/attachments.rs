@@ -21,7 +21,7 @@ impl Host {
         Some(host)
     }
 
-    /// Runs `docker MAX_LINE_BYTES` on a node.
+    /// Runs `docker LINE` on a node.
     fn docker(&self, node: &str, line: &str) -> Outcome {
         let docker = DockerCli::on(&self.cluster, node).expect("docker should be installed");
         docker.shell(&format!("docker {line}"))
@@ -175,8 +175,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
         let _ = lab.kill(manager);
     }
     let result = host.docker("w1", "run --rm --network app busybox true");
-    let reason =
-        "Could not attach to network app of the cluster: no manager has answered within 10 s";
+    let reason = "Could not attach to cluster network app: no manager responded within 10 s";
     assert!(result.stderr.contains(reason), "{result:#?}");
     host.docker("w1", "exec last ping -c1 kept").ok();
     for manager in ["m1", "m2", "m3"] {

@@ -18,5 +18,5 @@ fn busy_service_scales_up_and_records_reason() {
     let inspect = "swarmctl service inspect --pretty busy";
     let output = cluster.shell("m1", inspect).ok();
     assert!(output.contains("1 -> 2 at "), "{output}");
-    assert!(output.contains("want 50%"), "{output}");
+    assert!(output.contains("target 50%"), "{output}");
 }

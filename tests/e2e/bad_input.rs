@@ -28,8 +28,12 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
         (&token[..60], &address, &["invalid join token"]),
         (&wrong_secret, &address, &["a valid join token is necessary", "join-token worker"]),
         (&wrong_root, &address, &["does not match the join token", "check the address"]),
-        (&token, &unreachable, &["cannot reach", &unreachable, "address of a running manager"]),
-        (&token, &closed, &["cannot reach", &closed, "refused"]),
+        (
+            &token,
+            &unreachable,
+            &["failed to connect", &unreachable, "address of a running manager"],
+        ),
+        (&token, &closed, &["failed to connect", &closed, "refused"]),
         (&token, "no port:x", &["no port:x", "address of a running manager"]),
     ];
     for (token, address, expected) in cases {
@@ -40,7 +44,7 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
     let old = ["join", "--token", &token, &address];
     assert_rejected(&cluster, "m2", &old, &["a valid join token is necessary"]);
     assert_eq!(cluster.ctl("m1", &["node", "ls", "-q"]).ok().lines().count(), 1);
-    assert_rejected(&cluster, "m2", &["node", "ls"], &["not in a cluster", "swarmctl init"]);
+    assert_rejected(&cluster, "m2", &["node", "ls"], &["not part of a cluster", "swarmctl init"]);
     assert_rejected(&cluster, "m2", &["leave"], &["not part of a swarm"]);
     assert_rejected(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
     // The host can still join.
@@ -85,7 +89,7 @@ fn invalid_service_is_rejected_with_reason() {
         (&["--limit-cpu", "-1", "busybox"], &["-1"]),
         (&["--env", "=x", "busybox"], &["=x"]),
         (&["--mode", "global", "--replicas", "2", "busybox"], &["replicas", "replicated"]),
-        (&["--schedule", "* * * * *", "busybox"], &["only jobs have a schedule"]),
+        (&["--schedule", "* * * * *", "busybox"], &["schedule requires mode replicated-job"]),
         (&["--mode", "global-job", "--schedule", "daily", "busybox"], &["\"daily\"", "*/5"]),
         (
             &["--mode", "global-job", "--schedule", "@daily", "--timezone", "Mars", "busybox"],
@@ -137,7 +141,7 @@ fn commands_fail_clearly_without_daemon_or_quorum() {
     assert_rejected(&cluster, rest[0], &["node", "ls"], &["swarmd is not running", "start it"]);
     cluster.lab().kill(&leader).expect("kill");
     let create = ["config", "create", "c", "/etc/hostname"];
-    let expected = ["the cluster has no leader", "more than half of its managers must run"];
+    let expected = ["the cluster has no leader", "a majority of managers must be running"];
     assert_rejected(&cluster, rest[1], &create, &expected);
     assert_rejected(&cluster, rest[1], &["service", "ls"], &expected);
     // Commands that do not need a quorum still work.
@@ -166,7 +170,7 @@ fn failed_container_start_reports_reason_and_releases_name() {
         assert_rejected(&cluster, "m1", &[&["run", "--name", "one"], args].concat(), expected);
         assert_eq!(cluster.ctl("m1", &["ps", "-aq"]).ok(), "", "{args:?}");
     }
-    assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["the input is no terminal"]);
+    assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["input device is not a TTY"]);
     let command = ["--name", "bad", "--detach", "busybox", "/nosuch"];
     cluster.ctl("m1", &[&["service", "create"], &command[..]].concat()).ok();
     // The error column is narrow, so it omits the task name, which has its own column.

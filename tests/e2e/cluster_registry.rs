@@ -42,7 +42,7 @@ fn registry_access_requires_manager_role_or_credentials() {
         cluster.ctl("m1", &["registry", "create", "--constraint", "node.hostname==m1"]).ok();
     assert!(output.ends_with("localhost:5000/"), "{output}");
     let error = cluster.ctl("m1", &["registry", "create"]).failure();
-    assert!(error.contains("the swarm has a registry already"), "{error}");
+    assert!(error.contains("the swarm already has a registry"), "{error}");
 
     cluster.load_busybox("m2");
     let image = "localhost:5000/tools/busybox:1";

@@ -53,5 +53,5 @@ fn fish_completes_service_names() {
     };
     assert_eq!(fish("swarmctl service rm ware"), "warehouse");
     assert_eq!(fish("swarmctl service ls --filter name=ware"), "name=warehouse");
-    assert!(fish("swarmctl serv").starts_with("service\tServices"));
+    assert!(fish("swarmctl serv").starts_with("service\tManage services"));
 }

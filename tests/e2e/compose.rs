@@ -86,7 +86,7 @@ fn volume_mount_failure_is_reported_on_task() {
     let cluster = Cluster::with_busybox(1, 0);
     for (name, options, reason) in [
         ("gone", "volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/no/such", "/no/such"),
-        ("odd", "volume-opt=type=nosuchfs,volume-opt=device=x", "knows no file system nosuchfs"),
+        ("odd", "volume-opt=type=nosuchfs,volume-opt=device=x", "nosuchfs is not supported"),
     ] {
         let mount = format!("source={name},target=/data,{options}");
         cluster.create("m1", &["--name", name, "--mount", &mount, "busybox", "sleep", "1000"]);

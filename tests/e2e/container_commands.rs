@@ -2,7 +2,7 @@
 
 use support::{Cluster, Outcome, Terminal, eventually, find_tool};
 
-/// Runs `swarmctl MAX_LINE_BYTES` on m1, splitting `line` on spaces.
+/// Runs `swarmctl LINE` on m1, splitting `line` on spaces.
 fn run(cluster: &Cluster, line: &str) -> Outcome {
     cluster.ctl("m1", &line.split(' ').collect::<Vec<_>>())
 }
@@ -59,7 +59,7 @@ fn runs_and_manages_container_on_remote_node() {
     for node in ["w1", "w2"] {
         run(&format!("create --node {node} --name twin busybox true")).ok();
     }
-    assert!(run("start twin").failure().contains("choose one with --node: w1, w2"));
+    assert!(run("start twin").failure().contains("select one with --node: w1, w2"));
     assert_eq!(run("start -a --node w2 twin").ok(), "");
     assert!(run("ps --node w9").failure().contains("w9"));
 }

@@ -23,12 +23,12 @@ impl Host {
         Some(Self { cluster, docker })
     }
 
-    /// Runs `docker MAX_LINE_BYTES`.
+    /// Runs `docker LINE`.
     fn docker(&self, line: &str) -> Outcome {
         self.docker.shell(&format!("docker {line}"))
     }
 
-    /// Waits until the output of `docker MAX_LINE_BYTES` contains `text`.
+    /// Waits until the output of `docker LINE` contains `text`.
     fn wait_output(&self, line: &str, text: &str) {
         eventually(&format!("{line} prints {text:?}"), || {
             let outcome = self.docker(line);

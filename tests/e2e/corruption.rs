@@ -60,7 +60,7 @@ fn manager_without_identity_reports_fix_and_keeps_store() {
     let _ = cluster.lab().start("m1");
     eventually("the log explains the problem and the fix", || {
         let log = log(&cluster, "m1");
-        let logged = log.contains("its identity is missing") && log.contains("join again");
+        let logged = log.contains("node identity is missing") && log.contains("join again");
         if logged { Ok(()) } else { Err(log) }
     });
     // The message is logged shortly before the daemon exits.

@@ -80,7 +80,7 @@ fn demo_stack_serves_page_and_persists_counter() {
         Ok(())
     });
     let log = cluster.shell("m3", "swarmctl service logs demo_web").ok();
-    assert!(log.contains("listens on port 8000"), "{log}");
+    assert!(log.contains("listening on port 8000"), "{log}");
     cluster.shell("m1", "swarmctl stack rm demo").ok();
     assert_eq!(cluster.shims(), [0; 0]);
 }

@@ -83,9 +83,12 @@ fn full_manager_disks_reject_only_new_objects() {
         Ok(()) => Err(cluster.ctl("m2", &["config", "rm", "more"]).ok()),
         Err(error) => Ok(error),
     });
-    assert!(error.contains("no room on manager m") && error.contains(" left on "), "{error}");
+    assert!(
+        error.contains("not enough disk space on manager m") && error.contains(" left on "),
+        "{error}"
+    );
     let scaled = cluster.ctl("m1", &["service", "scale", "-d", "s=5"]).failure();
-    assert!(scaled.contains("no room on manager m"), "{scaled}");
+    assert!(scaled.contains("not enough disk space on manager m"), "{scaled}");
     // A daemon that starts on a full disk behaves the same way.
     cluster.lab().kill("m3").expect("kill");
     cluster.lab().start("m3").expect("start");
@@ -97,7 +100,7 @@ fn full_manager_disks_reject_only_new_objects() {
     cluster.ctl("m1", &["service", "scale", "-d", "s=2"]).ok();
     cluster.wait_running("m3", "s", 2);
     let doctor = cluster.ctl("m1", &["doctor"]);
-    assert!(doctor.stdout.contains("nothing new is taken in any more"), "{doctor:?}");
+    assert!(doctor.stdout.contains("no new data is stored"), "{doctor:?}");
 
     disks.iter().for_each(SmallDisk::clear);
     eventually("new objects are accepted again", || create(&cluster, "m1", "last"));
@@ -112,9 +115,9 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     let disk = SmallDisk::mount(&cluster, "w1", "", 200);
     let chatter = "i=0; while true; do i=$((i+1)); echo line $i; usleep 100000; done";
     let on_worker = ["--constraint", "node.role==worker"];
-    let logger = ["--name", "says", "busybox", "sh", "-c", chatter];
+    let logger = ["--name", "logger", "busybox", "sh", "-c", chatter];
     cluster.create("m1", &[&on_worker[..], &logger[..]].concat());
-    cluster.wait_logged("m1", "says", "line 3");
+    cluster.wait_logged("m1", "logger", "line 3");
     let containers = cluster.container_pids();
     let archive = cluster.state_dir("m1").join("other.tar").display().to_string();
     let layer = "IN=$0; tar -xOf $IN $(tar -tf $IN | grep '[.]tar$')";
@@ -127,16 +130,16 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     let new =
         ["--name", "new", "--restart-delay", "1s", "other:1", "/bin/busybox", "sleep", "1000"];
     cluster.create("m1", &[&on_worker[..], &new[..]].concat());
-    let error = cluster.wait_error("m1", "new", "no room");
+    let error = cluster.wait_error("m1", "new", "not enough disk space");
     assert!(error.error.contains("on node w1: ") && error.error.contains(" left on "), "{error:?}");
     let loaded =
         cluster.ctl("w1", &["image", "load", "-q", "-i", &busybox().display().to_string()]);
-    assert!(loaded.failure().contains("no room"));
-    wait_silent(&cluster, "says");
+    assert!(loaded.failure().contains("not enough disk space"));
+    wait_silent(&cluster, "logger");
 
     disk.clear();
     cluster.wait_running("m1", "new", 1);
-    let log = cluster.wait_logged("m1", "says", "bytes of output were dropped");
+    let log = cluster.wait_logged("m1", "logger", "bytes of output were dropped");
     assert!(log.contains("line 3"), "{log}");
     assert!(
         cluster.container_pids().is_superset(&containers),

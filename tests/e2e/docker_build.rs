@@ -168,11 +168,11 @@ fn supports_modern_dockerfile_instructions() {
 fn rejects_files_that_layers_cannot_contain() {
     let Some(docker) = Docker::start() else { return };
     for (command, reason) in [
-        ("touch /.wh.bin", "/.wh.bin: no image can have a name that begins with .wh."),
+        ("touch /.wh.bin", "/.wh.bin: file names starting with .wh. are not allowed"),
         // A fully sparse file.
         (
             "dd if=/dev/zero of=/hole bs=1M count=0 seek=5000000",
-            "/hole: it has 5242880000000 bytes",
+            "/hole: file size of 5242880000000 bytes",
         ),
     ] {
         docker.write(&[("app/Dockerfile", &format!("FROM busybox\nRUN {command}\n"))]);

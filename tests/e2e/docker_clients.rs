@@ -177,7 +177,7 @@ fn docker_cli_deploys_and_removes_demo_stack() {
     let page = eventually("the page is served", || get(&address, 8080));
     assert!(page.contains("visits: "), "{page}");
     let log = docker("$docker service logs demo_web").ok();
-    assert!(log.contains("listens on port 8000"), "{log}");
+    assert!(log.contains("listening on port 8000"), "{log}");
     docker("$docker stack rm demo").ok();
     eventually("all containers are removed", || match cluster.shims() {
         shims if shims.is_empty() => Ok(()),

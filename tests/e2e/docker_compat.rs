@@ -19,7 +19,7 @@ fn invalid_operations_fail_with_docker_error_messages() {
         ("create --cpus 999 busybox true", "range of CPUs is from 0.01 to "),
         ("create --cpuset-cpus 999 busybox true", "Requested CPUs are not available"),
         ("create --oom-score-adj 2000 busybox true", "range for oom score adj is [-1000, 1000]"),
-        ("create --sysctl net.ipv4.nothing=1 busybox true", "there is no sysctl net.ipv4.nothing"),
+        ("create --sysctl net.ipv4.nothing=1 busybox true", "net.ipv4.nothing does not exist"),
         ("create --ip 10.1.1.1 busybox true", "no configured subnet or ip range contain"),
         ("network create --subnet 10.9.0.0/24 --gateway 10.9.0.255 x", "invalid gateway"),
         ("pause rests", "is not running"),

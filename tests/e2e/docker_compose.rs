@@ -24,7 +24,7 @@ impl Host {
         Some(Self { cluster, docker, python })
     }
 
-    /// Runs `docker-compose MAX_LINE_BYTES` for a project.
+    /// Runs `docker-compose LINE` for a project.
     fn compose(&self, project: &str, line: &str) -> Outcome {
         let line = format!("{} -m compose {line}", self.python.display());
         let mut command = self.docker.shell_command(&line);

@@ -75,7 +75,7 @@ fn image_lifecycle_from_import_to_removal() {
 
     docker.run("docker rmi team/box:2").ok();
     let error = docker.run("docker rmi box:1").failure();
-    assert!(error.contains("a container uses it"), "{error}");
+    assert!(error.contains("image is in use by a container"), "{error}");
     docker.run("docker tag made:1 box:1 && docker rm one").ok();
     let pruned = docker.run("docker image prune -f").ok();
     assert!(pruned.contains("deleted: sha256:"), "{pruned}");
@@ -92,11 +92,11 @@ fn invalid_image_operations_fail_without_leftovers() {
     docker.run("head -c 9000000 /dev/urandom > junk; head -c 300000 root.tar > half").ok();
     docker.run(&format!("head -c 300000 {} > half-image", busybox().display())).ok();
     for (line, reason) in [
-        ("docker load < junk", "no tar archive"),
-        ("docker load < half-image", "its end is missing"),
-        ("docker load < root.tar", "is imported, not loaded"),
-        ("docker import - box:1 < junk", "no tar archive"),
-        ("docker import - box:1 < half", "its end is missing"),
+        ("docker load < junk", "not a valid tar archive"),
+        ("docker load < half-image", "unexpected end of archive"),
+        ("docker load < root.tar", "use import instead of load"),
+        ("docker import - box:1 < junk", "not a valid tar archive"),
+        ("docker import - box:1 < half", "unexpected end of archive"),
         ("docker import -c 'RUN x' - box:1 < root.tar", "invalid change \"RUN x\""),
         ("docker import --platform foobar - box:1 < root.tar", "unknown operating system"),
         ("docker import http://127.0.0.1:1/root.tar box:1", "fromSrc with a URL"),

@@ -174,7 +174,7 @@ fn rejects_invalid_requests_and_serves_half_closed_connections() {
     };
     for (path, status, reason) in [
         ("/containers/json?filters=x", 400, "invalid filters"),
-        ("/containers/json?filters=%7B%22nam%22:%5B%22x%22%5D%7D", 400, "allowed are"),
+        ("/containers/json?filters=%7B%22nam%22:%5B%22x%22%5D%7D", 400, "supported filters"),
         ("/containers/json?filters=%7B%22status%22:%5B%22x%22%5D%7D", 400, "status=x"),
         ("/containers/json?filters=%7B%22publish%22:%5B%22x%22%5D%7D", 400, "publish=x"),
         ("/containers/json?limit=x", 400, "limit"),

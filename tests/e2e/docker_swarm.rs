@@ -23,7 +23,7 @@ impl Hosts {
         command
     }
 
-    /// Runs `docker MAX_LINE_BYTES` on a host.
+    /// Runs `docker LINE` on a host.
     fn docker(&self, host: &str, line: &str) -> Outcome {
         Outcome::run(&mut self.command(host, line))
     }

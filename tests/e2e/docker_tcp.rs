@@ -47,7 +47,7 @@ impl Clients {
         std::fs::write(client_dir.join("key.pem"), key).expect("failed to write key.pem");
     }
 
-    /// Builds `docker MAX_LINE_BYTES` for `node`, authenticated as the client `name`.
+    /// Builds `docker LINE` for `node`, authenticated as the client `name`.
     fn command(&self, node: &str, name: &str, line: &str) -> Command {
         let mut command = Command::new(&self.docker);
         command
@@ -158,7 +158,7 @@ fn client_keeps_working_after_root_ca_rotation() {
     clients.wait_served("m1", "admin");
     for _ in 0..2 {
         let rotated = clients.cluster.ctl("m1", &["ca", "--rotate", "--quiet"]);
-        assert!(rotated.stderr.contains("still trust the former root"), "{rotated:?}");
+        assert!(rotated.stderr.contains("still trust the previous root CA"), "{rotated:?}");
         rotated.ok();
         clients.wait_served("m1", "admin");
     }

@@ -24,7 +24,7 @@ const DEFAULT_CONTEXT: &str = "project";
 /// First-line directive that selects a different context directory.
 const CONTEXT_DIRECTIVE: &str = "# context: ";
 /// First-line directive that marks a manually written listing and states the reason.
-const MANUAL_DIRECTIVE: &str = "# stated: ";
+const MANUAL_DIRECTIVE: &str = "# manual: ";
 /// Unix timestamp that separates copied files (older) from files created during the build.
 const COPIED_BEFORE: u64 = 1_600_000_000;
 /// Maximum size, in bytes, of a file that is included verbatim in a listing.
@@ -152,7 +152,7 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
         (header.mode().expect("invalid mode") & 0o7777, header.uid().expect("invalid UID"));
     let owner = format!("{uid}:{}", header.gid().expect("invalid GID"));
     let contents = match header.entry_type() {
-        EntryType::Directory => return format!("folder {mode:o} {owner}"),
+        EntryType::Directory => return format!("dir {mode:o} {owner}"),
         EntryType::Symlink => {
             let target = entry
                 .link_name()

@@ -34,13 +34,13 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     let (_, report) = diagnosis(&cluster, "m1");
     assert_eq!(report["Nodes"].as_array().map(Vec::len), Some(2));
     for node in report["Nodes"].as_array().unwrap() {
-        assert!(node["Tried"]["addresses"].as_u64() >= Some(3), "{node}");
-        assert_eq!(node["Tried"]["published ports"], 2, "{node}");
+        assert!(node["Checks"]["addresses"].as_u64() >= Some(3), "{node}");
+        assert_eq!(node["Checks"]["published ports"], 2, "{node}");
     }
     // A worker reports that it cannot run every check.
     let worker = cluster.ctl("w1", &["doctor"]);
     assert_eq!(worker.code, Some(0), "{worker:?}");
-    assert!(worker.stdout.contains("not checked: whether services have all"), "{worker:?}");
+    assert!(worker.stdout.contains("not checked: service replica counts"), "{worker:?}");
     // No process listens on the target port.
     cluster.create_idle("deaf", "--publish 8098:80 --network net");
     cluster.wait_running("m1", "deaf", 1);
@@ -50,12 +50,12 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     wait_for_problem(
         &cluster,
         "m1",
-        &["service homeless: 0 of 1 tasks run", "service ps homeless"],
+        &["service homeless: 0 of 1 tasks running", "service ps homeless"],
     );
     cluster.shell("m1", "swarmctl service rm homeless").ok();
     cluster.lab().cut("w1").unwrap();
-    wait_for_problem(&cluster, "m1", &["node w1: ", "not checked: anything on node w1"]);
-    wait_for_problem(&cluster, "w1", &["managers: none of them answers this node"]);
+    wait_for_problem(&cluster, "m1", &["node w1: ", "not checked: all checks on node w1"]);
+    wait_for_problem(&cluster, "w1", &["managers: no manager is reachable from this node"]);
     cluster.lab().heal("w1").unwrap();
     eventually("the cluster is healthy again", || match diagnosis(&cluster, "m1") {
         (Some(0), _) => Ok(()),

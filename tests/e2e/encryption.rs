@@ -118,23 +118,23 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
     cluster.shell("m1", "swarmctl network create sealed").ok();
     cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
     let verify = |network: &str| {
-        let format = "{{.From}} {{.To}} {{.Wire}} {{.Forged}} {{.Packet}}";
+        let format = "{{.From}} {{.To}} {{.Payload}} {{.SpoofedFrame}} {{.PathMTU}}";
         cluster.ctl("m1", &["network", "verify", "--format", format, network])
     };
     let unused = verify("sealed");
-    assert!(unused.stderr.starts_with("nothing to verify"), "{unused:?}");
+    assert!(unused.stderr.starts_with("no networks to verify"), "{unused:?}");
     cluster.create_idle("all", "--network sealed --network open --mode global");
     cluster.wait_running("m1", "all", 2);
-    let expected = "m1 w1 unreadable refused 1390\nw1 m1 unreadable refused 1390";
+    let expected = "m1 w1 unreadable rejected 1390\nw1 m1 unreadable rejected 1390";
     eventually("the encrypted network passes verification", || match verify("sealed") {
         outcome if outcome.stdout.trim() == expected => Ok(()),
         outcome => Err(format!("{outcome:?}")),
     });
     verify("sealed").ok();
-    let expected = "m1 w1 readable refused 1450\nw1 m1 readable refused 1450";
+    let expected = "m1 w1 readable rejected 1450\nw1 m1 readable rejected 1450";
     assert_eq!(verify("open").ok(), expected);
     let inspect = cluster.ctl("m1", &["network", "inspect", "-v", "sealed"]).ok();
-    assert!(inspect.contains("\"ReadableOnTheWire\": false"), "{inspect}");
+    assert!(inspect.contains("\"PlaintextDetected\": false"), "{inspect}");
     assert!(inspect.contains("VXLAN in WireGuard 110 = 1390"), "{inspect}");
     let error = cluster.ctl("m1", &["network", "verify", "nowhere"]).failure();
     assert!(error.contains("nowhere not found"), "{error}");
@@ -250,7 +250,7 @@ fn node_behind_nat_is_reachable() {
     cluster.create_idle("plain", "--network open --mode global");
     cluster.wait_running("m1", "plain", 2);
     eventually("doctor reports the node", || match cluster.ctl("m1", &["doctor"]) {
-        outcome if outcome.stdout.contains("way from w1 (network open)") => Ok(()),
+        outcome if outcome.stdout.contains("path from w1 (network open)") => Ok(()),
         outcome => Err(format!("{outcome:?}")),
     });
 }

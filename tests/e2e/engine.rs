@@ -90,7 +90,7 @@ fn task_reports_exit_and_start_failures() {
             "task: non-zero exit (2)",
         ),
         (
-            "folder",
+            "tmpfs",
             &["--mount", "type=tmpfs,target=/t,tmpfs-size=64k"],
             &["sh", "-c", "head -c 200000 /dev/zero >/t/x || exit 5"],
             "task: non-zero exit (5)",
@@ -302,6 +302,6 @@ fn security_options_are_applied_or_rejected() {
     if !Path::new("/sys/module/apparmor").exists() {
         let options = ["--security-opt", "apparmor=web", "--restart-condition", "none"];
         cluster.create("m1", &[&["--name", "a"], &options[..], &command[..]].concat());
-        cluster.wait_error("m1", "a", "this node has no AppArmor");
+        cluster.wait_error("m1", "a", "AppArmor is not enabled on this node");
     }
 }

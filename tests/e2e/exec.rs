@@ -94,7 +94,7 @@ fn exec_forwards_streams_exit_code_and_user() {
     let task = container.lines().next().expect("service should have a task");
     assert_eq!(exec(&[task, "echo", "found"]).ok(), "found");
     let ambiguous = exec(&["s", "true"]).failure();
-    assert!(ambiguous.contains("name one of them: s.1 on w1, s.2 on w1"), "{ambiguous}");
+    assert!(ambiguous.contains("specify one of: s.1 on w1, s.2 on w1"), "{ambiguous}");
     assert!(exec(&["t.1", "true"]).failure().contains("no such container, task or service: t.1"));
     // The `since` and `before` filters accept a task on any node.
     let filtered = |when: &str| {

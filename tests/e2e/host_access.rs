@@ -21,7 +21,7 @@ fn privileged_services_work_unless_cluster_forbids_them() {
     .ok();
     cluster.shell("m1", "swarmctl update --allow-privileged=false").ok();
     let outcome = cluster.shell("m1", &format!("{create} --name other busybox true"));
-    assert!(outcome.stderr.contains("this cluster allows it to no service"), "{outcome:#?}");
+    assert!(outcome.stderr.contains("not allowed in this cluster"), "{outcome:#?}");
     outcome.failure();
     let update = "swarmctl service update --privileged=false --device none --pid private own";
     cluster.shell("m1", update).ok();

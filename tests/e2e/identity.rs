@@ -172,12 +172,12 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
         if digest == custom.digest() { Ok(()) } else { Err(digest) }
     });
     let error = cluster.ctl("m1", &rotate_to_custom).failure();
-    assert!(error.contains("rotating to it would change nothing"), "{error}");
+    assert!(error.contains("rotation would have no effect"), "{error}");
     cluster.lab().start("w2").expect("start");
     // The node and the current managers no longer trust each other.
     eventually("w2 reports that it has no manager", || {
         let info = cluster.ctl("w2", &["info"]);
-        let reported = info.stdout.contains("no manager has answered yet");
+        let reported = info.stdout.contains("no manager has responded yet");
         if reported { Ok(()) } else { Err(format!("{info:?}")) }
     });
     assert!(!statuses(&cluster, "m1").iter().any(|s| s.starts_with("w2")));
@@ -243,12 +243,12 @@ fn rejects_invalid_ca_with_one_line_error() {
         (vec!["--ca-key", &key], "requires that a --ca-cert flag be provided as well"),
         (
             vec!["--ca-cert", &certificate, "--ca-key", &foreign],
-            "not the key of the CA certificate",
+            "does not match the CA certificate",
         ),
-        (vec!["--ca-cert", &key, "--ca-key", &key], "there is no certificate in it"),
-        (vec!["--ca-cert", &certificate, "--ca-key", &certificate], "want a private key in PEM"),
-        (vec!["--ca-cert", &expired, "--ca-key", &expired_key], "it expired on"),
-        (vec!["--ca-cert", "/none", "--ca-key", &key], "--ca-cert: cannot read /none"),
+        (vec!["--ca-cert", &key, "--ca-key", &key], "no certificate found"),
+        (vec!["--ca-cert", &certificate, "--ca-key", &certificate], "expected a PEM-encoded"),
+        (vec!["--ca-cert", &expired, "--ca-key", &expired_key], "expired on"),
+        (vec!["--ca-cert", "/none", "--ca-key", &key], "--ca-cert: failed to read /none"),
         (vec!["--external-ca", "protocol=cfssl,url=x"], "--external-ca is not supported yet"),
         (vec!["--cert-expiry", "59m"], "minimum certificate expiry time is: 1h0m0s"),
     ] {

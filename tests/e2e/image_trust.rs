@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-/// Runs `swarmctl MAX_LINE_BYTES` on a node, splitting `line` on spaces.
+/// Runs `swarmctl LINE` on a node, splitting `line` on spaces.
 fn ctl(cluster: &Cluster, node: &str, line: &str) -> Outcome {
     cluster.ctl(node, &line.split(' ').collect::<Vec<_>>())
 }

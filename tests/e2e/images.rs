@@ -137,7 +137,7 @@ fn image_on_one_node_is_distributed_by_digest() {
 
     cluster.create("m1", &["--name", "lost", "nowhere/to-be:found", "true"]);
     let rejected = cluster.wait_error("m1", "lost", "nowhere/to-be:found");
-    assert!(rejected.error.contains("no node of the cluster that answered has it"), "{rejected:?}");
+    assert!(rejected.error.contains("no reachable node has the image"), "{rejected:?}");
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn stack_respects_dependencies_on_deploy_and_update() {
     let before = app("m1").task;
     let failed = deploy("RELEASE=3 CODE=1");
     assert_ne!(failed.code, Some(0), "{failed:?}");
-    assert!(failed.stderr.contains("shop_app: waits for shop_migrate, which failed"), "{failed:?}");
+    assert!(failed.stderr.contains("shop_app: dependency shop_migrate failed"), "{failed:?}");
     assert_eq!(app("m1").task, before, "the running task should be untouched");
     let versions = "swarmctl service history --format '{{.Version}} {{.Changed}}' shop_app";
     assert_eq!(cluster.shell("m1", versions).ok(), "3 Env\n2 Env\n1");

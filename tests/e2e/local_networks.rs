@@ -84,7 +84,7 @@ fn missing_parent_link_is_reported_on_task() {
     let create = "swarmctl network create -d macvlan -o parent=eth9 --subnet 192.0.2.0/24 lan";
     cluster.shell("m1", create).ok();
     cluster.create_idle("web", "--network lan");
-    cluster.wait_error("m1", "web", "this node has no link eth9");
+    cluster.wait_error("m1", "web", "parent interface eth9 does not exist");
 }
 
 #[test]

@@ -32,12 +32,12 @@ fn unpack_failure_is_brief_and_blocks_no_tasks() {
     let long = dir.path().join("long.tar");
     cluster.ctl("m1", &["image", "load", "-i", long.to_str().unwrap()]).ok();
     cluster.create("m1", &["--name", "long", "--restart-condition", "none", "long:1"]);
-    let task = cluster.wait_error("m1", "long", "longer than 4095 bytes");
+    let task = cluster.wait_error("m1", "long", "path exceeds 4095 bytes");
     assert!(task.error.len() < 400, "{}", task.error);
     cluster.create("m1", &["--name", "sound", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "sound", 1);
     let doctor = cluster.ctl("m1", &["doctor"]).stdout;
-    assert!(!doctor.contains("states of tasks"), "{doctor}");
+    assert!(!doctor.contains("task status updates"), "{doctor}");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn manager_address(cluster: &Cluster, node: &str, manager: &str) -> String {
 }
 
 const QUORUM_LOSS: &str =
-    "3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, reachable 1";
+    "3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1";
 
 #[test]
 fn rejects_membership_changes_that_lose_quorum() {
@@ -65,7 +65,7 @@ fn rejects_membership_changes_that_lose_quorum() {
     }
     let error = cluster.ctl(&leader, &["node", "rm", "--force", down]).failure();
     assert!(error.contains("must be demoted to worker before removal"), "{error}");
-    assert!(error.contains("after this 2 managers, quorum 2, reachable 2"), "{error}");
+    assert!(error.contains("after removal: 2 managers, quorum 2, reachable 2"), "{error}");
     assert_eq!(managers(&cluster, other), before);
 
     // The dead manager can be demoted, and then a live one, because a single manager is a quorum.
@@ -109,7 +109,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
     );
     assert!(outcome.stderr.contains(QUORUM_LOSS), "{outcome:?}");
     let error = cluster.ctl(&leader, &["node", "ls"]).failure();
-    assert!(error.contains("1 of 3 managers answer and 2 are needed"), "{error}");
+    assert!(error.contains("1 of 3 managers are reachable and 2 are required"), "{error}");
     assert!(error.contains(&format!("{down} at ")), "{error}");
     let info = cluster.ctl(&leader, &["info"]).ok();
     assert!(info.contains("swarmctl cluster set-managers"), "{info}");
@@ -205,13 +205,14 @@ fn moved_managers_recover_with_manual_addresses() {
     assert!(error.contains(&former) && error.contains("swarmctl cluster set-managers"), "{error}");
     let info = cluster.ctl("m1", &["info"]).ok();
     assert!(info.contains("swarmctl cluster set-managers"), "{info}");
-    let failure = cluster.ctl("m1", &["reach", &former]).failure();
+    let failure = cluster.ctl("m1", &["cluster", "set-managers", &former]).failure();
     assert!(failure.contains(&format!("no manager at {former}:2377")), "{failure}");
 
-    let output = cluster.ctl("m1", &["reach", &moved[1]]).ok();
-    assert!(output.contains(&format!("answers at {}:2377", moved[1])), "{output}");
+    let output = cluster.ctl("m1", &["cluster", "set-managers", &moved[1]]).ok();
+    assert!(output.starts_with("Found manager "), "{output}");
+    assert!(output.contains(&format!(" at {}:2377", moved[1])), "{output}");
     wait_managers_up(&cluster, "m1", 2);
-    cluster.ctl("m1", &["reach", &moved[2]]).ok();
+    cluster.ctl("m1", &["cluster", "set-managers", &moved[2]]).ok();
     wait_managers(&cluster, "m3", 3);
     assert_eq!(cluster.ctl("m3", &["config", "ls", "--format", "{{.Name}}"]).ok(), "kept");
 }

@@ -123,8 +123,8 @@ fn ports_respect_bind_address_and_local_mode() {
     assert!(conflict.contains("8091") && conflict.contains("third"), "{conflict}");
     assert!(conflict.contains("'web'") || conflict.contains("'other'"), "{conflict}");
     for (port, reason) in [
-        ("here:80:80", "want an IP address"),
-        ("80:80/sctp", "not built"),
+        ("here:80:80", "expected an IP address"),
+        ("80:80/sctp", "sctp ports is not supported"),
         ("[::1]:80:80", "IPv6"),
         ("published=80,target=80,proxy=v1", "must be v2"),
         ("published=80,target=80,protocol=udp,proxy=v2", "must be tcp"),
@@ -177,7 +177,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
     assert!(!output.contains("Idle Timeout"), "{output}");
     let create = "swarmctl service create -d --name other";
     for (flags, reason) in [
-        ("--lb-policy least-conn", "does not count them by backend"),
+        ("--lb-policy least-conn", "does not track connection counts per backend"),
         ("--lb-policy fastest", "round-robin, random or source-hash"),
         ("--idle-timeout 500ms", "whole seconds from 1s to 120h"),
         ("--idle-timeout 121h", "whole seconds from 1s to 120h"),

@@ -50,7 +50,7 @@ fn usage_is_reported_and_metrics_match_guide() {
                   --constraint node.role==worker busybox sh -c 'while :; do :; done'";
     cluster.shell("m1", create).ok();
     eventually("the service's usage is reported", || {
-        let line = "swarmctl service stats --since 1h --format '{{.CPUPerc}} {{.CPUSpan}}' busy";
+        let line = "swarmctl service stats --since 1h --format '{{.CPUPerc}} {{.CPUMeanMax}}' busy";
         let output = cluster.shell("m1", line).ok();
         let share = output.split('%').next().and_then(|share| share.parse::<f64>().ok());
         match share {
@@ -73,7 +73,7 @@ fn usage_is_reported_and_metrics_match_guide() {
     });
     assert_eq!(exposed_metrics(&manager_metrics), documented_metrics());
     let worker_metrics = scrape(&cluster, "w1").expect("workers should serve metrics");
-    assert!(worker_metrics.contains("swarm_standalone{state=\"running\"} 1"), "{worker_metrics}");
+    assert!(worker_metrics.contains("swarm_containers{state=\"running\"} 1"), "{worker_metrics}");
     assert!(!worker_metrics.contains("swarm_nodes"), "{worker_metrics}");
 }
 

@@ -50,7 +50,7 @@ fn package_upgrade_and_removal_keep_containers_running() {
         .expect("failed to create temp directory");
     copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());
+    package.args(["package", "--version", "1.2.3", "--bin-dir"]).arg(staging.path());
     Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
     let files = std::fs::read_dir(staging.path().join("out"))
         .expect("failed to read output directory")
@@ -81,7 +81,7 @@ fn package_upgrade_and_removal_keep_containers_running() {
 
     std::fs::create_dir_all(host.path("var/lib/swarmd")).expect("failed to create state directory");
     let output = host.dpkg(&["--remove", "swarmd"]);
-    assert!(output.contains("containers go on running"), "{output}");
+    assert!(output.contains("containers keep running"), "{output}");
     assert!(!host.path("usr/bin/swarmd").exists() && host.path("var/lib/swarmd").exists());
     assert_eq!(cluster.shims(), shims, "the container should keep running");
 }
@@ -92,7 +92,7 @@ fn archive_installs_under_custom_prefix() {
         .expect("failed to create temp directory");
     copy_stripped(staging.path());
     let mut package = Command::new(binary("xtask"));
-    package.args(["package", "--version", "1.2.3", "--programs"]).arg(staging.path());
+    package.args(["package", "--version", "1.2.3", "--bin-dir"]).arg(staging.path());
     Outcome::run(package.arg("--output").arg(staging.path().join("out"))).ok();
     let script = "tar -xzf out/swarm-1.2.3-$(uname -m).tar.gz \
          && DESTDIR=$PWD/host PREFIX=/opt/swarm swarm-1.2.3-*/install.sh \

@@ -15,7 +15,7 @@ fn dry_run_predicts_placement_without_side_effects() {
         cluster.shell("m1", &line).ok()
     };
     let output = create("--dry-run");
-    assert!(output.contains("3 tasks would be started. Nothing was changed."), "{output}");
+    assert!(output.contains("3 tasks would be started. No changes were applied."), "{output}");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
     create("");
     let placed: BTreeSet<String> =
@@ -31,8 +31,8 @@ fn dry_run_predicts_placement_without_side_effects() {
     assert!(what_if.contains(reason), "{what_if}");
     assert_eq!(cluster.running("m1", "web").len(), 3);
     let explanation = cluster.shell("m1", "swarmctl explain web").ok();
-    assert!(explanation.starts_with("3 tasks run\n"), "{explanation}");
-    let full = "No: it has as many tasks of the service as one node may have (1)";
+    assert!(explanation.starts_with("3 tasks running\n"), "{explanation}");
+    let full = "No: max replicas per node limit reached (1)";
     assert_eq!(explanation.matches(full).count(), 3, "{explanation}");
     let unknown = cluster.shell("m1", "swarmctl explain nobody");
     assert_eq!(
@@ -49,7 +49,7 @@ fn rebalance_moves_tasks_without_losing_capacity() {
     cluster.wait_running("m1", "web", 4);
     cluster.shell("m1", "swarmctl node update --availability active w1").ok();
     let output = cluster.shell("m1", "swarmctl rebalance --dry-run").ok();
-    assert!(output.ends_with("2 tasks would move. Nothing was changed."), "{output}");
+    assert!(output.ends_with("2 tasks would move. No changes were applied."), "{output}");
     cluster.shell("m1", "swarmctl rebalance").ok();
     eventually("half of the tasks have moved", || {
         let nodes: Vec<String> =
@@ -61,7 +61,7 @@ fn rebalance_moves_tasks_without_losing_capacity() {
         }
     });
     let output = cluster.shell("m1", "swarmctl rebalance").ok();
-    assert!(output.starts_with("No move would make the nodes more equal"), "{output}");
+    assert!(output.starts_with("No move would improve the balance"), "{output}");
     let moved = cluster.shell("m1", "swarmctl service ps --no-trunc web").ok();
     assert_eq!(
         moved.matches("rebalanced: 4 tasks of the service are on m1, 0 on w1").count(),

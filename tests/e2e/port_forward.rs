@@ -26,7 +26,7 @@ impl Forward {
         let mut line = String::new();
         let stdout = command.stdout.as_mut().expect("piped");
         BufReader::new(stdout).read_line(&mut line).expect("failed to read stdout");
-        let address = line.split(' ').next().unwrap_or_default();
+        let address = line.split(' ').nth(1).unwrap_or_default();
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
         Self { port: port.unwrap_or_else(|| panic!("{line:?}")), command }
     }
@@ -70,19 +70,19 @@ fn forwards_to_task_and_fails_over() {
     let mut line = String::new();
     let stderr = closed.command.stderr.as_mut().expect("piped");
     BufReader::new(stderr).read_line(&mut line).expect("failed to read stderr");
-    assert!(line.starts_with("error: nothing answers on port 81 of container web."), "{line}");
+    assert!(line.starts_with("error: failed to connect to port 81 of container web."), "{line}");
 
     let expect_error =
         |args: &[&str]| cluster.ctl("m1", &[&["port-forward"], args].concat()).failure();
     assert!(
         expect_error(&["nothere", "80"]).contains("no such container, task or service: nothere")
     );
-    assert!(expect_error(&["web", "http"]).contains("want a port such as 80"));
+    assert!(expect_error(&["web", "http"]).contains("expected a port such as 80"));
     let error = expect_error(&["web", &format!("{}:80", service.port)]);
-    assert!(error.contains("cannot listen on 127.0.0.1:"), "{error}");
+    assert!(error.contains("failed to listen on 127.0.0.1:"), "{error}");
     cluster.ctl("m1", &["service", "scale", "-d", "web=0"]).ok();
     cluster.wait_running("m1", "web", 0);
-    assert!(expect_error(&["web", "80"]).contains("no task of service web runs"));
+    assert!(expect_error(&["web", "80"]).contains("service web has no running tasks"));
 }
 
 #[test]
@@ -93,34 +93,42 @@ fn forwards_concurrent_connections_with_half_close() {
     cluster.create("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
     cluster.wait_running("m1", "echo", 1);
     let forward = Forward::start(&cluster, "echo", 7);
-    let send = |byte: u8| -> std::io::Result<Vec<u8>> {
-        let mut stream = TcpStream::connect(("127.0.0.1", forward.port))?;
-        let mut write_half = stream.try_clone()?;
-        let writer = std::thread::spawn(move || {
-            write_half.write_all(&vec![byte; PAYLOAD_SIZE])?;
-            write_half.shutdown(Shutdown::Write)
+    drop(eventually("the echo server is listening", || {
+        connect_to_echo(forward.port).map_err(|error| error.to_string())
+    }));
+    // BusyBox `nc` has a listen backlog of 1, so simultaneous connection attempts overflow it and can time out.
+    let streams: Vec<TcpStream> = (0..CONNECTIONS)
+        .map(|_| connect_to_echo(forward.port).expect("failed to connect"))
+        .collect();
+    std::thread::scope(|scope| {
+        for (byte, stream) in (0..).zip(&streams) {
+            scope.spawn(move || {
+                let response = echo(stream, byte).expect("echo request failed");
+                assert_eq!(response.len(), PAYLOAD_SIZE, "connection {byte}");
+                assert!(response.iter().all(|&received| received == byte), "connection {byte}");
+            });
+        }
+    });
+}
+
+/// Opens a connection and waits until the echo server has accepted it.
+fn connect_to_echo(port: u16) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.write_all(b"x")?;
+    stream.read_exact(&mut [0])?;
+    Ok(stream)
+}
+
+/// Sends a payload of `byte`s, closes the write half and returns the response.
+fn echo(mut stream: &TcpStream, byte: u8) -> std::io::Result<Vec<u8>> {
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(move || {
+            stream.write_all(&vec![byte; PAYLOAD_SIZE])?;
+            stream.shutdown(Shutdown::Write)
         });
         let mut response = Vec::new();
         stream.read_to_end(&mut response)?;
         writer.join().expect("writer thread panicked")?;
         Ok(response)
-    };
-    eventually("the echo server is listening", || match send(b'x') {
-        Ok(response) if response.len() == PAYLOAD_SIZE => Ok(()),
-        response => Err(format!("{:?}", response.map(|bytes| bytes.len()))),
-    });
-    std::thread::scope(|scope| {
-        let handles =
-            (0..CONNECTIONS).map(|number| scope.spawn(move || (number, send(number as u8))));
-        for handle in handles.collect::<Vec<_>>() {
-            let (number, response) = handle.join().expect("client thread panicked");
-            let response = response.expect("echo request failed");
-            let is_intact = response.iter().all(|byte| usize::from(*byte) == number);
-            assert!(
-                is_intact && response.len() == PAYLOAD_SIZE,
-                "{number}: {} bytes",
-                response.len()
-            );
-        }
-    });
+    })
 }

@@ -52,11 +52,11 @@ fn private_images_run_everywhere_without_exposing_credentials() {
     let file = certificates.path().join(&secured.registry).join("ca.crt");
     let (registry_name, file) = (&secured.registry, file.display());
     let cause = format!("the certificate of {registry_name} is self-signed");
-    let hint = format!("put it, or that of its authority, into {file}, or start swarmd with");
+    let hint = format!("add the certificate or its CA certificate to {file}, or start swarmd with");
     assert!(error.contains(&cause) && error.contains(&hint), "{error}");
     trust(certificates.path(), &secured);
     let error = ctl(&cluster, home, &login, "wrong").failure();
-    assert!(error.contains("refuses the user name or password"), "{error}");
+    assert!(error.contains("invalid username or password"), "{error}");
     assert!(!home.join("config.json").exists(), "rejected credentials should not be saved");
 
     // Without credentials, the task error suggests `--with-registry-auth`.

@@ -118,10 +118,10 @@ fn daemon_force_new_cluster_flag_applies_once() {
     let worker = run_daemon(&cluster, "w1", "--force-new-cluster");
     assert!(worker.stderr.contains("this node is a worker"), "{worker:?}");
     let first = run_daemon(&cluster, "m3", "--force-new-cluster");
-    assert!(first.stderr.contains("this manager leads"), "{first:?}");
+    assert!(first.stderr.contains("this manager is now the leader"), "{first:?}");
     let second = run_daemon(&cluster, "m3", "--force-new-cluster");
     assert_eq!(second.code, Some(1), "{second:?}");
-    assert!(second.stderr.contains("already become the only manager"), "{second:?}");
+    assert!(second.stderr.contains("already been forced into a new cluster"), "{second:?}");
 
     cluster.lab().start("m3").expect("start");
     cluster.lab().start("w1").expect("start");
@@ -171,7 +171,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let mode = std::fs::metadata(&file).expect("snapshot file should exist").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let error = cluster.ctl("m1", &["cluster", "snapshot", "save", &name]).failure();
-    assert!(error.contains("exists: choose another name, or replace it with --force"), "{error}");
+    assert!(error.contains("already exists: choose another name or use --force"), "{error}");
     cluster.ctl("m1", &["config", "create", "later", "/etc/hostname"]).ok();
     let before = pids(&cluster, "s", &["w1"]);
 
@@ -185,13 +185,11 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let run_recover =
         |rest: &[&str]| cluster.ctl("m1", &[&recover[..], &node_flags[..], rest].concat());
     let plan = run_recover(&["--key-file", &key, "--dry-run"]).ok();
-    for expected in
-        ["Recover cluster", "index", "all that was changed after", "a new node", "1 secrets"]
-    {
+    for expected in ["Recover cluster", "index", "all changes after", "a new node", "1 secrets"] {
         assert!(plan.contains(expected), "{expected}: {plan}");
     }
     let error = run_recover(&["--key-file", &key]).stderr;
-    assert!(error.contains("give --yes"), "{error}");
+    assert!(error.contains("pass --yes"), "{error}");
     assert!(
         !std::path::Path::new(&state).join("cluster").exists(),
         "no state should have been created yet"
@@ -206,7 +204,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     assert_populated(&cluster, "m1");
     assert_eq!(pids(&cluster, "s", &["w1"]), before, "the container should have kept running");
     let error = run_recover(&["--key-file", &key, "--yes"]).failure();
-    assert!(error.contains("a swarmd is running on"), "{error}");
+    assert!(error.contains("swarmd is already running on"), "{error}");
 }
 
 #[test]
@@ -231,19 +229,19 @@ fn snapshot_inspect_shows_contents_and_rejects_corruption() {
     let fresh = cluster.ctl("m1", &["cluster", "snapshot", "key", "--rotate", "-q"]).ok();
     let error =
         ctl_with_input(&cluster, "m1", &[&inspect[..], &[&name]].concat(), &fresh).failure();
-    assert!(error.contains("was made under the key"), "{error}");
+    assert!(error.contains("snapshot is encrypted with key"), "{error}");
     let error = cluster.ctl("m1", &[&inspect[..], &[&name]].concat()).failure();
-    assert!(error.contains("the recovery key is needed"), "{error}");
+    assert!(error.contains("recovery key is required"), "{error}");
     let mut bytes = std::fs::read(&file).expect("failed to read snapshot");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).expect("failed to write corrupted snapshot");
     let flags = ["--key-file", &key, &name];
     let error = cluster.ctl("m1", &[&inspect[..], &flags].concat()).failure();
-    assert!(error.contains("the snapshot is damaged"), "{error}");
+    assert!(error.contains("snapshot is corrupted"), "{error}");
     let flags = ["--key-file", &key, "/etc/hostname"];
     let error = cluster.ctl("m1", &[&inspect[..], &flags].concat()).failure();
-    assert!(error.contains("this is no snapshot of a swarm"), "{error}");
+    assert!(error.contains("file is not a swarm snapshot"), "{error}");
 }
 
 #[test]
@@ -261,11 +259,11 @@ fn recovers_from_state_directory_and_keeps_backup() {
     let run_recover =
         |rest: &[&str]| cluster.ctl("m2", &[&recover[..], &node_flags[..], rest].concat());
     let plan = run_recover(&["--dry-run"]).ok();
-    for expected in ["nothing of what this manager knew", "which it was before", "become workers"] {
+    for expected in ["none on this manager", "an existing node", "will rejoin as workers"] {
         assert!(plan.contains(expected), "{expected}: {plan}");
     }
     let output = run_recover(&["--yes"]).ok();
-    assert!(output.contains("What was here is kept in"), "{output}");
+    assert!(output.contains("The previous state was moved to"), "{output}");
     let backups =
         std::fs::read_dir(&state).expect("failed to read state directory").filter_map(|e| e.ok());
     let backups =
@@ -309,7 +307,7 @@ fn automatic_snapshots_respect_retention_limit() {
         if output.stdout.contains("3 configs") { Ok(()) } else { Err(format!("{output:?}")) }
     });
     let error = cluster.ctl("m1", &["update", "--auto-snapshot-keep", "0"]).failure();
-    assert!(error.contains("between 1 and 1000, not 0"), "{error}");
+    assert!(error.contains("between 1 and 1000, got 0"), "{error}");
 }
 
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
@@ -327,7 +325,7 @@ fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
     eventually(&format!("{node} has locked its keys with the new unlock key"), || {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let now = read_lock_file(cluster, node);
-        let settled = now != before && now.contains("\"unsettled\": false");
+        let settled = now != before && now.contains("\"rotating\": false");
         let locked = text.contains("LOCKED KEY") && !text.contains("PRIVATE KEY");
         if settled && locked { Ok(()) } else { Err(now) }
     });

@@ -248,7 +248,8 @@ fn context_supports_socket_tls_ssh_and_docker_import() {
     assert_eq!(remote.ctl("nonsense", "--context tls node ls --format {{.Hostname}}").ok(), "m1");
     let output = remote.ctl("", "context ls").ok();
     assert!(output.contains("tls *"), "{output}");
-    assert!(remote.ctl("default", "context rm tls").failure().contains("counts at present"));
+    let error = remote.ctl("default", "context rm tls").failure();
+    assert!(error.contains("context \"tls\" is in use"), "{error}");
     remote.ctl("default", "context export tls copy.dockercontext").ok();
 
     let Some(docker) = find_tool("docker") else { return };

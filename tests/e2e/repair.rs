@@ -39,7 +39,8 @@ fn repairs_and_logs_external_network_changes() {
         run_in_netns(line);
         eventually(&format!("repaired after {line}"), || {
             let log = std::fs::read_to_string(cluster.lab().log("m1").unwrap()).unwrap();
-            let is_logged = log.lines().any(|l| l.contains("repaired what") && l.contains(logged));
+            let is_logged =
+                log.lines().any(|l| l.contains("repaired external change") && l.contains(logged));
             if is_logged {
                 fetch_page(&cluster, "m1")
             } else {

@@ -243,14 +243,14 @@ fn create_reports_permanent_task_failure() {
                 sh -c 'exit 3'";
     let failed = cluster.shell("m1", line);
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let reason = "once.1: failed: task: non-zero exit (3) (the restart condition is none)";
+    let reason = "once.1: failed: task: non-zero exit (3) (restart condition is none)";
     assert!(failed.stderr.contains(reason), "{failed:?}");
     let line = "swarmctl service create --name twice --restart-max-attempts 1 \
                 --restart-delay 10ms busybox nosuchprogram";
     let failed = cluster.shell("m1", line);
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("nosuchprogram"), "{failed:?}");
-    assert!(failed.stderr.contains("no restart after 1 attempts"), "{failed:?}");
+    assert!(failed.stderr.contains("not restarted after 1 attempts"), "{failed:?}");
 }
 
 #[test]

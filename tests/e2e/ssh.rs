@@ -138,10 +138,11 @@ fn ssh_failures_report_their_cause() {
     let Some(fixture) = SshFixture::new() else { return };
     let host = fixture.host();
     let outcome = fixture.ctl("stranger", &["--host", &host, "node", "ls"]);
-    assert!(last_line(&outcome).contains("ssh cannot log in to root@"), "{outcome:#?}");
+    let expected = format!("ssh login to root@{} failed", fixture.cluster.address("m1"));
+    assert!(last_line(&outcome).contains(&expected), "{outcome:#?}");
     assert!(outcome.stderr.contains("Permission denied"), "{outcome:#?}");
 
     let missing_socket = format!("ssh://root@{}/run/no.sock", fixture.cluster.address("m1"));
     let outcome = fixture.ctl("user", &["--host", &missing_socket, "node", "ls"]);
-    assert!(last_line(&outcome).contains("may not use /run/no.sock"), "{outcome:#?}");
+    assert!(last_line(&outcome).contains("has no permission to use /run/no.sock"), "{outcome:#?}");
 }

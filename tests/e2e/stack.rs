@@ -304,8 +304,8 @@ fn deploy_reports_why_stack_did_not_converge() {
     files.write("compose.yaml", file);
     let failed = files.deploy(&cluster, "--timeout 2s");
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let expected = "shop_a: 0 out of 1 tasks run: no suitable node (scheduling constraints not \
-               satisfied on 1 node)";
+    let expected = "shop_a: 0 out of 1 tasks running: no suitable node (scheduling constraints \
+               not satisfied on 1 node)";
     assert!(failed.stderr.contains(expected), "{failed:?}");
     let crash = "services:\n  a:\n    image: busybox\n    command: sh -c 'exit 9'\n    deploy: \
                  {restart_policy: {delay: 10ms}}\n";

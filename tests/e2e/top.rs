@@ -70,7 +70,7 @@ fn displays_cluster_and_handles_key_bindings() {
     cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", line]);
     cluster.wait_running("m1", "web", 1);
     let error = cluster.ctl("m1", &["top"]).failure();
-    assert!(error.contains("on a terminal, and there is none"), "{error}");
+    assert!(error.contains("dashboard requires a terminal"), "{error}");
 
     let screen = Screen::run(tmux, &cluster.ctl_command("m1", &["top"]));
     screen.wait_for_text(&["nodes 2/2 ready   services 1   tasks 1/1 running", "Leader", "web.1"]);
@@ -84,32 +84,32 @@ fn displays_cluster_and_handles_key_bindings() {
     screen.press(&["Enter"]);
     screen.wait_for_text(&["1/3, of web"]);
     screen.press(&["/", "b.2", "Enter"]);
-    screen.wait_for_text(&["1/1, of web, with \"b.2\""]);
+    screen.wait_for_text(&["1/1, of web, filter \"b.2\""]);
     screen.press(&["x"]);
     screen.wait_for_text(&["/ #"]);
     screen.press(&["echo $((6 * 7)) > /answer; cat /answer", "Enter"]);
     screen.wait_for_text(&["\n42\n"]);
     screen.press(&["exit", "Enter"]);
-    screen.wait_for_text(&["1/1, of web, with \"b.2\"", "tasks 3/3 running"]);
+    screen.wait_for_text(&["1/1, of web, filter \"b.2\"", "tasks 3/3 running"]);
     assert_eq!(cluster.ctl("m1", &["exec", "web.2", "cat", "/answer"]).ok(), "42");
     screen.press(&["l"]);
     screen.wait_for_text(&["written by"]);
     screen.press(&["C-c"]);
-    screen.wait_for_text(&["1/1, of web, with \"b.2\""]);
+    screen.wait_for_text(&["1/1, of web, filter \"b.2\""]);
 
     // Draining a node requires confirmation.
     screen.press(&["1", "End", "d"]);
-    screen.wait_for_text(&["drain w1, so that its tasks go elsewhere? y/n"]);
+    screen.wait_for_text(&["drain w1 and reschedule its tasks? y/n"]);
     screen.press(&["y"]);
-    screen.wait_for_text(&["w1 is being drained", "Drain"]);
+    screen.wait_for_text(&["draining w1", "Drain"]);
 
     cluster.lab_command("kill", &["m1"]).ok();
-    screen.wait_for_text(&["this was so "]);
+    screen.wait_for_text(&["last updated "]);
     cluster.lab_command("start", &["m1"]).ok();
     screen.wait_for_text(&["ready   services 1   tasks 3/3 running"]);
 
     Outcome::run(&mut screen.command(&["resize-window", "-x", "20", "-y", "24"])).ok();
-    screen.wait_for_text(&["this terminal is too"]);
+    screen.wait_for_text(&["terminal too small"]);
     screen.press(&["q"]);
     eventually("top has exited", || {
         let query = ["display-message", "-p", "#{pane_dead}"];

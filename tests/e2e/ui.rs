@@ -137,14 +137,14 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
     assert_eq!(ui.request("POST", scale, &foreign, "value=9"), Err("403".into()));
     assert_eq!(ui.request("POST", scale, &[], "value=9"), Err("403".into()));
 
-    assert_eq!(ui.post_action(scale, "value=3"), Ok("web is scaled to 3".into()));
+    assert_eq!(ui.post_action(scale, "value=3"), Ok("Scaled web to 3".into()));
     cluster.wait_running("m1", "web", 3);
     eventually("the UI shows the new replica count", || {
         let html = ui.get("/service/web");
         if html.contains("3/3") { Ok(()) } else { Err(html) }
     });
     assert_eq!(ui.post_action(scale, "value=many"), Err("422".into()));
-    assert_eq!(ui.post_action("/service/web/remove", ""), Ok("web is removed".into()));
+    assert_eq!(ui.post_action("/service/web/remove", ""), Ok("Removed web".into()));
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
     let mut data = events.lines().map(|line| line.expect("event stream should remain open"));
     let mut until = |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
     let is_fresh =
-        |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"why\":\"\"");
+        |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"error\":\"\"");
     until(&is_fresh).expect("expected an up-to-date status");
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let other = ["m1", "m2", "m3"]
@@ -248,22 +248,22 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         .expect("cluster should have a follower");
     let create = ["service", "create", "-d", "--name", "late", "busybox", "sleep", "1000"];
     let on_action = |action: &str| match action {
-        "end the leader" => {
+        "kill-leader" => {
             cluster.lab().kill(&leader).expect("node should be running");
             eventually("a new leader is elected", || {
                 let outcome = cluster.ctl(other, &create);
                 if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
             });
         }
-        "end another manager" => cluster.lab().kill(other).expect("node should be running"),
-        "start it again" => {
+        "kill-follower" => cluster.lab().kill(other).expect("node should be running"),
+        "start-follower" => {
             cluster.lab().start(other).expect("failed to start node");
         }
         _ => panic!("{action}"),
     };
     let browser_ui = WebUi::serve(&mut ctl(&["--context", "anna", "ui", "--no-open"]));
-    if !run_browser("stay", &browser_ui.link, &[], on_action) {
-        on_action("end the leader");
+    if !run_browser("failover", &browser_ui.link, &[], on_action) {
+        on_action("kill-leader");
     }
     until(&|line| line.contains("/service/late")).expect("new service should appear");
     until(&is_fresh).expect("expected an up-to-date status after failover");
@@ -300,12 +300,12 @@ fn browser_shows_rescheduling_logs_and_terminal() {
     let command = format!("busybox sh -c 'while echo \"{payload}\"; do sleep 1; done'");
     let flags = format!("--replicas 3 --label 'note={payload}'");
     cluster
-        .shell("m1", &format!("swarmctl service create -d --name talker {flags} {command}"))
+        .shell("m1", &format!("swarmctl service create -d --name logger {flags} {command}"))
         .ok();
-    cluster.wait_running("m1", "talker", 3);
+    cluster.wait_running("m1", "logger", 3);
     let ui = WebUi::serve(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
-    run_browser("use", &ui.link, &[], |action| {
-        assert_eq!(action, "cut w2");
+    run_browser("live-views", &ui.link, &[], |action| {
+        assert_eq!(action, "partition-w2");
         cluster.lab().cut("w2").expect("failed to partition node");
     });
 }
@@ -321,12 +321,12 @@ fn browser_deploys_and_drains_with_keyboard_only() {
 fn browser_logs_in_with_client_context_file() {
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let home = TempDir::new().expect("failed to create temp directory");
-    let create = "swarmctl client create --role viewer guest";
+    let create = "swarmctl client create --role viewer reader";
     Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
-    let file = home.path().join("guest.dockercontext").display().to_string();
+    let file = home.path().join("reader.dockercontext").display().to_string();
     let address = format!("https://{}:8443/", cluster.address("m1"));
-    run_browser("log in", &address, &[&file], |action| {
-        assert_eq!(action, "revoke guest");
-        cluster.ctl("m1", &["client", "revoke", "guest"]).ok();
+    run_browser("login", &address, &[&file], |action| {
+        assert_eq!(action, "revoke-client");
+        cluster.ctl("m1", &["client", "revoke", "reader"]).ok();
     });
 }

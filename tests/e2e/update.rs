@@ -156,7 +156,7 @@ fn create_fails_when_service_cannot_converge() {
         busybox sleep 1000";
     let failed = cluster.shell("m1", pending);
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    assert!(failed.stderr.contains("not converged after 1s"), "{failed:?}");
+    assert!(failed.stderr.contains("failed to converge within 1s"), "{failed:?}");
     let global = "swarmctl service create --name agent --mode global --restart-delay 10ms \
         --mount type=bind,source=/no/such,target=/x busybox sleep 1000";
     let failed = cluster.shell("m1", global);

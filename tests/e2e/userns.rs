@@ -72,5 +72,5 @@ fn cluster_default_applies_when_userns_is_unset() {
     assert_ne!(users("alone"), [0]);
     let create = "swarmctl service create --name no --userns private --cap-add SYS_TIME busybox";
     let error = cluster.shell("m1", create).failure();
-    assert!(error.contains("capability CAP_SYS_TIME is for the host's users only"), "{error}");
+    assert!(error.contains("capability CAP_SYS_TIME requires the host user namespace"), "{error}");
 }

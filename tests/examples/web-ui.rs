@@ -27,14 +27,14 @@ fn main() {
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let dir = TempDir::new().expect("failed to create temp directory");
     deploy(&cluster, &dir);
-    let create = "swarmctl client create --role viewer guest";
+    let create = "swarmctl client create --role viewer reader";
     Outcome::run(cluster.shell_command("m1", create).current_dir(dir.path())).ok();
     println!("manager, no page open\t% of a core\t{:.2}", cpu_percent(&cluster));
 
     let mut script = Command::new(python);
-    script.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser).arg("measure");
+    script.arg(workspace().join("tests/e2e/ui/browser.py")).arg(browser).arg("benchmark");
     script.arg(format!("https://{}:8443/", cluster.address("m1")));
-    script.arg(dir.path().join("guest.dockercontext"));
+    script.arg(dir.path().join("reader.dockercontext"));
     let mut script = script
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -43,7 +43,7 @@ fn main() {
     let output = BufReader::new(script.stdout.take().expect("stdout should be piped"));
     for line in output.lines() {
         match line.expect("failed to read line").as_str() {
-            "look" => {
+            "streams-open" => {
                 println!("manager, 100 pages open\t% of a core\t{:.2}", cpu_percent(&cluster));
                 // The script keeps the pages open until its stdin is closed.
                 drop(script.stdin.take());

@@ -13,6 +13,9 @@ use crate::command::{Outcome, binary};
 use crate::image::busybox;
 use crate::wait::eventually;
 
+/// Length in bytes to which the kernel truncates `/proc/PID/comm`.
+const MAX_COMM_LEN: usize = 15;
+
 static NEXT_LAB_ID: AtomicU32 = AtomicU32::new(1);
 
 /// A test cluster that is removed on drop.
@@ -221,9 +224,10 @@ impl Cluster {
         let node_netns = node_netns.expect("node should be running");
         let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let expected = name.get(..MAX_COMM_LEN).unwrap_or(name);
         let matches = |pid: &i32| {
             let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            comm.trim() == name && network(format!("/proc/{pid}/ns/net")) == node_netns
+            comm.trim() == expected && network(format!("/proc/{pid}/ns/net")) == node_netns
         };
         pids.find(matches).ok_or_else(|| format!("no {name} process on {node}"))
     }

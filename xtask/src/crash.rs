@@ -8,7 +8,7 @@ use crate::workspace::cargo;
 
 const USAGE: &str = "usage: cargo xtask crash [--cycles N] [--seed S] [--backend redb|sled]";
 const TESTS: [&str; 3] =
-    ["replica::tests::crash", "replica::tests::power", "replica::tests::flips"];
+    ["replica::tests::crash", "replica::tests::power", "replica::tests::bit_flips"];
 /// Tests for the sled backend: the consensus library's storage suite and the kill test.
 const SLED_TESTS: [&str; 1] = ["over_sled"];
 

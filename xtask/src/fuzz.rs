@@ -111,7 +111,8 @@ fn nightly() -> Command {
 fn fuzz(target: &str, bin_dir: &Path, seconds: u32) -> Result<()> {
     let corpus = workspace::root().join(DIR).join("corpus").join(format!("{target}.tar.gz"));
     let scratch = ScratchDir::new(target)?;
-    let [inputs, minimized, work] = ["inputs", "fewest", "work"].map(|name| scratch.0.join(name));
+    let [inputs, minimized, work] =
+        ["inputs", "minimized", "work"].map(|name| scratch.0.join(name));
     for dir in [&inputs, &minimized, &work] {
         fs::create_dir_all(dir)?;
     }

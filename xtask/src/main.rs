@@ -1,4 +1,4 @@
-//! `cargo xtask MAX_COMMAND_LEN`: development tasks for this repository, also used by `.ci/run`. The tasks interact with
+//! `cargo xtask COMMAND`: development tasks for this repository, also used by `.ci/run`. The tasks interact with
 //! the product only through its binaries.
 #![forbid(unsafe_code)]
 
@@ -69,7 +69,7 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &[String]) -> Result<()> {
-    let Some((command, wait_converged)) = args.split_first() else { bail!("{USAGE}") };
+    let Some((command, rest)) = args.split_first() else { bail!("{USAGE}") };
     let takes_args = matches!(
         command.as_str(),
         "test"
@@ -83,7 +83,7 @@ fn run(args: &[String]) -> Result<()> {
             | "sim"
             | "vm"
     );
-    if !takes_args && let Some(arg) = wait_converged.first() {
+    if !takes_args && let Some(arg) = rest.first() {
         bail!("{command} takes no arguments, but got {arg}\n\n{USAGE}");
     }
     match command.as_str() {
@@ -93,19 +93,19 @@ fn run(args: &[String]) -> Result<()> {
             setup::clients::fetch()
         }
         "quickstart" => quickstart::run(),
-        "test" => test::run(wait_converged),
+        "test" => test::run(rest),
         "verify" => verify::run(),
         "fix" => fix::run(),
         "tidy" => tidy::run(),
-        "package" => package::run(wait_converged),
-        "bench" => bench::run(wait_converged),
-        "chaos" => chaos::run(wait_converged),
-        "conformance" => conformance::run(wait_converged),
-        "crash" => crash::run(wait_converged),
-        "docker-py" => docker_py::run(wait_converged),
-        "fuzz" => fuzz::run(wait_converged),
-        "sim" => sim::run(wait_converged),
-        "vm" => vm::run(wait_converged),
+        "package" => package::run(rest),
+        "bench" => bench::run(rest),
+        "chaos" => chaos::run(rest),
+        "conformance" => conformance::run(rest),
+        "crash" => crash::run(rest),
+        "docker-py" => docker_py::run(rest),
+        "fuzz" => fuzz::run(rest),
+        "sim" => sim::run(rest),
+        "vm" => vm::run(rest),
         "help" | "-h" | "--help" => {
             println!("{USAGE}");
             Ok(())

@@ -67,10 +67,10 @@ fn parse(args: &[String]) -> Result<Options> {
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} requires a value"));
         match flag.as_str() {
-            "--programs" => options.bin_dir = Some(value()?.into()),
+            "--bin-dir" => options.bin_dir = Some(value()?.into()),
             "--output" => options.output = Some(value()?.into()),
             "--version" => options.version = value()?.clone(),
-            _ => bail!("expected --programs, --output or --version, but got {flag}"),
+            _ => bail!("expected --bin-dir, --output or --version, but got {flag}"),
         }
     }
     Ok(options)
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn parses_flags_and_rejects_unknown() {
         let args = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let options = parse(&args("--programs here --version 2.0")).unwrap();
+        let options = parse(&args("--bin-dir here --version 2.0")).unwrap();
         assert_eq!((options.bin_dir, options.version), (Some("here".into()), "2.0".into()));
         assert!(parse(&args("--version")).is_err());
         assert!(parse(&args("--fast")).unwrap_err().to_string().contains("got --fast"));

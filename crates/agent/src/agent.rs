@@ -138,7 +138,7 @@ impl Agent {
         let actors = Actors { tracker: &tracker, fatal: &fatal };
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
-        actors.spawn("cleaner", orphans.remove(config.engine.clone(), networks.clone()));
+        actors.spawn("orphan-cleanup", orphans.remove(config.engine.clone(), networks.clone()));
         config.attachments.set_agent(AgentHandle::new(&session, &assignments, &networks));
         actors.spawn("attachments", config.attachments.run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
@@ -146,7 +146,7 @@ impl Agent {
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let (meter, usage) = Meter::new(config.engine.clone(), config.state_dir.clone());
-        actors.spawn("meter", meter.run(cancel.child_token()));
+        actors.spawn("usage-sampler", meter.run(cancel.child_token()));
         let log_publisher =
             logs::run(config.engine, node_id, session.clone(), cancel.child_token());
         actors.spawn("log publisher", log_publisher);

@@ -10,9 +10,9 @@ const PORTS: RangeInclusive<u16> = 1024..=49151;
 /// Error returned for a data path port outside the allowed range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "data path port {0} is out of range: expected a number from {least} to {most}",
-    least = PORTS.start(),
-    most = PORTS.end()
+    "data path port {0} is out of range: expected a number from {min} to {max}",
+    min = PORTS.start(),
+    max = PORTS.end()
 )]
 pub struct PortOutOfRange(u32);
 

@@ -19,10 +19,10 @@ pub enum PortError {
     Number(String),
     /// The range exceeds [`MAX_PER_SERVICE`].
     #[error(
-        "\"{0}\" exceeds the maximum of {most} published ports per service: to expose all ports \
+        "\"{0}\" exceeds the maximum of {max} published ports per service: to expose all ports \
          of the node, use the host network (--network host, or an external network named host \
          in a stack file)",
-        most = MAX_PER_SERVICE
+        max = MAX_PER_SERVICE
     )]
     TooMany(String),
     /// The protocol is not tcp, udp or sctp.

@@ -13,7 +13,7 @@ use tonic::{Code, ConnectError, Status};
 pub const HEADER: &str = "swarm-request-id";
 
 /// Metadata key that marks an error with an unknown outcome.
-const INDETERMINATE_HEADER: &str = "swarm-outcome-open";
+const INDETERMINATE_HEADER: &str = "swarm-outcome-unknown";
 
 /// Maximum length of a request ID, in bytes.
 pub const MAX_LEN: usize = 64;

@@ -20,7 +20,7 @@ pub enum ResourceError {
         /// Description of the problem.
         reason: &'static str,
     },
-    /// A requested generic resource is not of the form `KIND=NEXT_ID`.
+    /// A requested generic resource is not of the form `KIND=NUMBER`.
     #[error("invalid generic resource \"{0}\": expected KIND=NUMBER, such as gpu=2")]
     Generic(String),
 }
@@ -37,7 +37,7 @@ pub fn parse_cpus(text: &str) -> Result<i64, ResourceError> {
     padded.parse().map_err(|_| error())
 }
 
-/// Parses a generic resource request of the form `KIND=NEXT_ID`.
+/// Parses a generic resource request of the form `KIND=NUMBER`.
 pub fn parse_generic(text: &str) -> Result<GenericResource, ResourceError> {
     let error = || ResourceError::Generic(text.to_owned());
     let (kind, count) = text.split_once('=').ok_or_else(error)?;

@@ -34,7 +34,7 @@ struct Registry {
     handles: Handles,
     table: Mutex<Table>,
     anonymous: Usage,
-    visitors: Usage,
+    anonymous_http: Usage,
     rejections: Rejections,
 }
 
@@ -70,8 +70,8 @@ impl Budgets {
     }
 
     fn with_handles(handles: Handles) -> Self {
-        let (table, anonymous, visitors, rejections) = Default::default();
-        Self(Arc::new(Registry { handles, table, anonymous, visitors, rejections }))
+        let (table, anonymous, anonymous_http, rejections) = Default::default();
+        Self(Arc::new(Registry { handles, table, anonymous, anonymous_http, rejections }))
     }
 
     /// Returns the account of `caller`, creating it if necessary.
@@ -199,7 +199,7 @@ impl Account {
     ) -> Result<Reservation, usize> {
         let shared = match self.caller().tier {
             Tier::Anonymous => Some(counter(&self.budgets.0.anonymous).clone()),
-            Tier::Visitor => Some(counter(&self.budgets.0.visitors).clone()),
+            Tier::AnonymousHttp => Some(counter(&self.budgets.0.anonymous_http).clone()),
             _ => None,
         };
         let per_caller = counter(&self.state.usage).clone();

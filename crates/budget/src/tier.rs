@@ -13,7 +13,7 @@ pub enum Tier {
     /// An address without a certificate on the cluster port.
     Anonymous,
     /// An address on the web UI port before login, or on the metrics port.
-    Visitor,
+    AnonymousHttp,
     /// A logged-in user of the web UI.
     Browser,
     /// A client with the viewer role, or a user of a read-only socket or port.
@@ -126,7 +126,7 @@ impl Tier {
     pub(crate) const ALL: [Self; 9] = [
         Self::Handshake,
         Self::Anonymous,
-        Self::Visitor,
+        Self::AnonymousHttp,
         Self::Browser,
         Self::ReadOnly,
         Self::Operator,
@@ -140,7 +140,7 @@ impl Tier {
         match self {
             // Nodes that share an address reconnect together, and their connect timeout leaves no time for throttling.
             Self::Handshake => Limits { cpu_percent: Some(100), ..UNAUTHENTICATED },
-            Self::Anonymous | Self::Visitor => UNAUTHENTICATED,
+            Self::Anonymous | Self::AnonymousHttp => UNAUTHENTICATED,
             // Scaling a service from the web UI sends its whole spec to the leader.
             Self::Browser => Limits { requests: 128, message_bytes: 2 * MIB, ..READ_ONLY },
             Self::ReadOnly => READ_ONLY,
@@ -156,7 +156,9 @@ impl Tier {
     pub fn pool(self) -> Pool {
         match self {
             Self::Handshake | Self::Anonymous => Pool::Anonymous,
-            Self::Visitor | Self::Browser | Self::ReadOnly | Self::Operator => Pool::Restricted,
+            Self::AnonymousHttp | Self::Browser | Self::ReadOnly | Self::Operator => {
+                Pool::Restricted
+            }
             Self::Admin => Pool::Admin,
             Self::Worker | Self::Manager => Pool::Cluster,
         }
@@ -167,7 +169,7 @@ impl Tier {
         match self {
             Self::Handshake => "handshake",
             Self::Anonymous => "anonymous",
-            Self::Visitor => "visitor",
+            Self::AnonymousHttp => "anonymous-http",
             Self::Browser => "browser",
             Self::ReadOnly => "read-only",
             Self::Operator => "operator",

@@ -127,7 +127,7 @@ impl Builder {
     }
 }
 
-/// Returns the target platform. Only `RUN_DURATION` requires that the host can execute it.
+/// Returns the target platform. Only `RUN` requires that the host can execute it.
 fn platform(request: &Request) -> Platform {
     let host = Platform::host();
     let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));

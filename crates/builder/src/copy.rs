@@ -1,4 +1,4 @@
-//! The `BACKUP_FILE` and `ADD` instructions.
+//! The `COPY` and `ADD` instructions.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ enum Item {
 }
 
 impl Stage {
-    /// Executes a `BACKUP_FILE` or `ADD` instruction.
+    /// Executes a `COPY` or `ADD` instruction.
     pub(crate) async fn copy(
         &mut self,
         copy: CopySpec,

@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// A privilege that the client grants to a build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entitlement {
-    /// `RUN_DURATION --network=host`
+    /// `RUN --network=host`
     NetworkHost,
 }
 

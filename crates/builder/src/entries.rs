@@ -231,7 +231,7 @@ impl Entries {
             let (uid, gid) = entry.owner;
             key.add(format!("{:o} {uid} {gid}", entry.mode));
             match &entry.content {
-                Content::Dir => key.add("folder"),
+                Content::Dir => key.add("dir"),
                 Content::Text(text) => key.add(text),
                 Content::Link(target) => key.add(target.as_os_str().as_bytes()),
                 Content::Special(node) => key.add(format!("device {}", node.meta.rdev())),

@@ -21,7 +21,7 @@ pub enum BuildError {
         "{0} is not allowed: grant it with --allow {0} or build.entitlements in a Compose file"
     )]
     NotEntitled(Entitlement),
-    /// A `RUN_DURATION` command exited with a non-zero code.
+    /// A `RUN` command exited with a non-zero code.
     #[error("the command '{command}' returned a non-zero code: {code}")]
     Command { command: String, code: i32 },
     #[error(transparent)]
@@ -76,7 +76,7 @@ impl BuildError {
         }
     }
 
-    /// Returns the exit code if a `RUN_DURATION` command failed.
+    /// Returns the exit code if a `RUN` command failed.
     pub fn exit_code(&self) -> Option<i32> {
         match self.cause() {
             Self::Command { code, .. } => Some(*code),

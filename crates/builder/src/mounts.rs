@@ -1,4 +1,4 @@
-//! Mounts for `RUN_DURATION --mount`.
+//! Mounts for `RUN --mount`.
 
 mod parse;
 mod ssh;
@@ -21,7 +21,7 @@ use crate::stage::{Stage, missing_paths};
 
 /// Data directory of a cache mount. `ID_FILE`, next to it, contains the cache ID.
 pub(crate) const CONTENT_DIR: &str = "content";
-pub(crate) const ID_FILE: &str = "about";
+pub(crate) const ID_FILE: &str = "id";
 
 /// Path prefix of SSH agent sockets.
 const SSH_SOCKET_PREFIX: &str = "/run/buildkit/ssh_agent";
@@ -33,7 +33,7 @@ pub(crate) struct PlannedMount {
     source: Option<Node>,
 }
 
-/// Mounts, files and environment variables for a `RUN_DURATION` container.
+/// Mounts, files and environment variables for a `RUN` container.
 #[derive(Default)]
 pub(crate) struct Mounts {
     pub mounts: Vec<Mount>,

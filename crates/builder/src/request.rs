@@ -48,7 +48,7 @@ pub struct Request {
     /// Also uses the node's build cache when [`Request::cache_from`] is set. Otherwise the node's cache is always used.
     pub use_local_cache: bool,
     pub platform: Option<Platform>,
-    /// Network and hosts configuration of `RUN_DURATION` containers.
+    /// Network and hosts configuration of `RUN` containers.
     pub settings: Settings,
     /// Privileges that the client grants to the Dockerfile.
     pub entitlements: Vec<Entitlement>,
@@ -60,7 +60,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Returns whether `RUN_DURATION --network=host` is allowed. `--network host` implies the entitlement.
+    /// Returns whether `RUN --network=host` is allowed. `--network host` implies the entitlement.
     pub(crate) fn allows_host_network(&self) -> bool {
         self.settings.network == NetworkMode::Host
             || self.entitlements.contains(&Entitlement::NetworkHost)

@@ -1,4 +1,4 @@
-//! The `RUN_DURATION` instruction, which executes a command in a new container.
+//! The `RUN` instruction, which executes a command in a new container.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ struct Invocation {
 }
 
 impl Stage {
-    /// Executes a `RUN_DURATION` instruction. Returns whether it was cached.
+    /// Executes a `RUN` instruction. Returns whether it was cached.
     pub(crate) async fn run(&mut self, run: Run) -> Result<bool> {
         let settings = self.settings(&run)?;
         let mut key = CacheKey::new("run").with(self.state.chain_id());

@@ -1,4 +1,4 @@
-//! Resolves the source paths and glob patterns of `BACKUP_FILE` and `ADD`.
+//! Resolves the source paths and glob patterns of `COPY` and `ADD`.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};

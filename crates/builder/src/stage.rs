@@ -275,7 +275,7 @@ impl Stage {
         let (tree, path, now) =
             (self.tree().await?, self.state.resolve_path(path), self.session.time());
         let user = self.state.config.user.clone();
-        let key = CacheKey::new("folder").with(self.state.chain_id()).with(&user);
+        let key = CacheKey::new("dir").with(self.state.chain_id()).with(&user);
         let key = key.with(path.as_os_str().as_encoded_bytes());
         let write = move |output: PipeWriter| {
             let owner = if user.is_empty() { Ok((0, 0)) } else { chown::resolve(&tree, &user) };

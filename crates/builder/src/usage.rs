@@ -100,7 +100,7 @@ impl Builder {
     }
 }
 
-/// Lists the directories of `RUN_DURATION --mount=type=cache`.
+/// Lists the directories of `RUN --mount=type=cache`.
 fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
     let context = || "list cache mounts";
     let entries = match fs::read_dir(caches) {

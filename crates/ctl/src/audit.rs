@@ -15,14 +15,14 @@ use crate::listing::{Column, Listing, TableFlags};
 use crate::output;
 
 const COLUMNS: &[Column] = &[
-    ("TIME", "_At"),
+    ("TIME", "_Timestamp"),
     ("USER", "User"),
     ("FROM", "From"),
     ("ACTION", "Action"),
     ("OBJECT", "Object"),
     ("NODE", "Node"),
     ("OUTCOME", "Outcome"),
-    ("COUNT", "Times"),
+    ("COUNT", "Count"),
 ];
 /// Poll interval for `--follow`. The managers persist audit events about once per second.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,14 +83,14 @@ impl AuditFlags {
 fn row(event: &AuditEvent, now: SystemTime) -> Value {
     let count = event.count.max(1);
     json!({
-        "At": rfc3339(event.timestamp.as_ref()),
-        "_At": ago(event.timestamp.as_ref(), now),
+        "Timestamp": rfc3339(event.timestamp.as_ref()),
+        "_Timestamp": ago(event.timestamp.as_ref(), now),
         "User": event.user,
         "From": event.source_addr,
         "Action": event.action,
         "Object": event.object,
         "Node": event.node,
         "Outcome": event.outcome,
-        "Times": count,
+        "Count": count,
     })
 }

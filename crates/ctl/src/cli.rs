@@ -1,5 +1,8 @@
 //! Top-level command definitions and dispatch.
 
+mod examples;
+mod help;
+
 use std::ffi::OsString;
 
 use anyhow::Result;
@@ -9,7 +12,7 @@ use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::api_client::ApiClientCommand;
 use crate::audit::AuditFlags;
 use crate::client::Client;
-use crate::cluster::{ClusterCommand, ClusterGroupCommand, SetManagersFlags};
+use crate::cluster::{ClusterCommand, ClusterGroupCommand};
 use crate::completion::CompletionFlags;
 use crate::config::ConfigCommand;
 use crate::container::{ContainerCommand, ContainerGroupCommand};
@@ -50,9 +53,6 @@ enum Command {
     /// Manage the cluster, including snapshots and recovery
     #[command(subcommand, name = "cluster", alias = "swarm")]
     ClusterGroup(ClusterGroupCommand),
-    /// Deprecated alias for 'cluster set-managers'
-    #[command(hide = true)]
-    Reach(SetManagersFlags),
     /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),
@@ -124,19 +124,24 @@ enum Command {
 }
 
 impl Cli {
+    /// Returns the command tree, with grouped help and examples.
+    fn definition() -> clap::Command {
+        help::customize(Self::command())
+    }
+
     /// Parses command-line arguments, starting with the binary name.
     pub fn parse_args(
         args: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
-        match Self::try_parse_from(&args) {
+        let matches = match Self::definition().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
-                let matches = with_bool_values(Self::command()).try_get_matches_from(args);
-                matches.and_then(|matches| Self::from_arg_matches(&matches))
+                with_bool_values(Self::definition()).try_get_matches_from(args)
             }
             result => result,
-        }
+        };
+        Self::from_arg_matches(&matches?)
     }
 }
 
@@ -176,7 +181,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Logout(flags) => flags.run().await,
         Command::Version(flags) => flags.run(target).await,
         Command::Completion(flags) => flags.run(Cli::command()),
-        Command::Manual(flags) => flags.run(Cli::command()),
+        Command::Manual(flags) => flags.run(Cli::definition()),
         Command::ClusterGroup(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
         Command::Ui(flags) => flags.run(target).await,
@@ -188,7 +193,6 @@ pub async fn run(cli: Cli) -> Result<()> {
 async fn run_with_client(command: Command, client: &Client) -> Result<()> {
     match command {
         Command::Cluster(command) => command.run(client).await,
-        Command::Reach(flags) => flags.run(client).await,
         Command::Node(command) => command.run(client).await,
         Command::Service(command) => command.run(client).await,
         Command::Container(command) => command.run(client).await,
@@ -222,6 +226,8 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
 
 #[cfg(test)]
 mod doc_examples;
+#[cfg(test)]
+mod reference;
 
 #[cfg(test)]
 mod tests {

@@ -28,7 +28,7 @@ use crate::target::Target;
 
 pub use edit::get_cluster;
 pub use join_token::{join_command, token};
-pub use set_managers::SetManagersFlags;
+use set_managers::SetManagersFlags;
 
 /// Cluster commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
@@ -73,7 +73,6 @@ pub enum ClusterGroupCommand {
     /// Recover a cluster offline from a snapshot or a manager's state directory
     Recover(recover::RecoverFlags),
     /// Set the manager addresses of this node after all managers have moved
-    #[command(alias = "reach")]
     SetManagers(SetManagersFlags),
 }
 

@@ -68,7 +68,7 @@ fn summary(response: &SimulateChangeResponse) -> String {
     let counts = [
         (placed.len(), "would be started"),
         (idle.len(), "would not run"),
-        (unchanged, if unchanged == 1 { "would be unchanged" } else { "would be unchanged" }),
+        (unchanged, "would be unchanged"),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
     let parts: Vec<String> =

@@ -52,7 +52,7 @@ impl FromStr for Endpoint {
     }
 }
 
-/// Splits `HOST`, `HOST:DEFAULT_PORT` or `[IPV6]:DEFAULT_PORT` into host and port, removing the brackets.
+/// Splits `HOST`, `HOST:PORT` or `[IPV6]:PORT` into host and port, removing the brackets.
 fn split_host_port(text: &str) -> Option<(&str, Option<u16>)> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),

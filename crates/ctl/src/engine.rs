@@ -87,9 +87,9 @@ pub fn empty_body() -> Body {
 }
 
 /// Wraps a stream of chunks as a request body.
-pub fn stream_body(stream_body: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+pub fn stream_body(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     use futures::TryStreamExt;
-    StreamBody::new(stream_body.map_ok(Frame::data)).boxed_unsync()
+    StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync()
 }
 
 impl Engine {

@@ -53,7 +53,7 @@ mod tests {
     use crate::error::DaemonError;
 
     fn rpc_error(code: Code) -> Error {
-        DaemonError { code, message: "based on version 27, now at version 28".into() }.into()
+        DaemonError { code, message: "based on version 27, current version is 28".into() }.into()
     }
 
     #[tokio::test(start_paused = true)]

@@ -263,6 +263,6 @@ mod tests {
         waiting.start_after = Some(Timestamp { seconds: 440, nanos: 0 });
         waiting.consecutive_failures = 4;
         let rows = table(&flags).rows(vec![waiting]);
-        assert_eq!(rows[0]["Error"], "\"starts in 40 seconds, after 4 failures in a row\"");
+        assert_eq!(rows[0]["Error"], "\"starts in 40 seconds, after 4 consecutive failures\"");
     }
 }

@@ -101,10 +101,10 @@ impl Usage {
                 Trend::from_samples(samples, metric, (from, self.until))
             };
             let (cpus, memory) = (trend(|s| s.nano_cpus), trend(|s| s.memory_bytes));
-            cells["CPUSpan"] = cpus.mean_and_max(percent).into();
-            cells["CPUCourse"] = cpus.sparkline().into();
-            cells["MemSpan"] = memory.mean_and_max(|bytes| format_binary(bytes as u64)).into();
-            cells["MemCourse"] = memory.sparkline().into();
+            cells["CPUMeanMax"] = cpus.mean_and_max(percent).into();
+            cells["CPUTrend"] = cpus.sparkline().into();
+            cells["MemMeanMax"] = memory.mean_and_max(|bytes| format_binary(bytes as u64)).into();
+            cells["MemTrend"] = memory.sparkline().into();
         }
         cells
     }
@@ -194,9 +194,9 @@ mod tests {
     fn shows_only_recent_samples_as_current() {
         let now = cells(vec![sample(1000, 150)], None, 1000);
         assert_eq!((&now["CPUPerc"], &now["MemUsage"]), (&json!("150.00%"), &json!("1MiB")));
-        assert_eq!((&now["NetIO"], &now["CPUSpan"]), (&json!("0B/s / 0B/s"), &Value::Null));
+        assert_eq!((&now["NetIO"], &now["CPUMeanMax"]), (&json!("0B/s / 0B/s"), &Value::Null));
         assert_eq!(cells(vec![sample(900, 150)], None, 1000)["CPUPerc"], UNKNOWN);
-        assert_eq!(cells(Vec::new(), Some(0), 1000)["CPUSpan"], UNKNOWN);
+        assert_eq!(cells(Vec::new(), Some(0), 1000)["CPUMeanMax"], UNKNOWN);
     }
 
     #[test]
@@ -206,9 +206,9 @@ mod tests {
         let samples = means.into_iter().chain((51..=60).map(|minute| sample(minute * 60, 80)));
         let row = cells(samples.collect(), Some(0), 3600);
         assert_eq!(
-            row["CPUCourse"],
+            row["CPUTrend"],
             format!("{}{}{}", " ".repeat(12), "▂".repeat(8), "█".repeat(4))
         );
-        assert_eq!(row["CPUSpan"], "33.33% / 80.00%");
+        assert_eq!(row["CPUMeanMax"], "33.33% / 80.00%");
     }
 }

@@ -58,7 +58,7 @@ async fn containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> 
         net: Box::new(|| {
             Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
         }),
-        dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("names") },
+        dns: DnsProcessConfig { command: Vec::new(), dir: dir.join("dns") },
         cluster: Box::new(NoCluster),
         networks: dir.join("networks"),
         resolv_conf: dir.join("resolv.conf"),

@@ -5,19 +5,19 @@
 //!
 //! - [`listener`]: accepts and authenticates client connections.
 //! - [`server`]: serves connections, enforces limits, and closes connections on shutdown.
-//! - [`unread`]: drains the bodies of rejected requests.
+//! - [`drain_body`]: drains the bodies of rejected requests.
 //! - [`version`]: strips and validates the API version prefix.
 //! - [`uncancellable`]: runs mutating requests to completion.
 //! - [`access`], [`authz`]: authorization for read-only clients and operators.
 //! - [`user`]: client identity.
 //! - [`redact`]: removes sensitive fields from responses to read-only clients and operators.
 //! - [`node_proxy`]: forwards requests for containers on other nodes.
-//! - [`record`]: audits requests that modify state or access a container.
+//! - [`audit`]: audits requests that modify state or access a container.
 //! - [`route_pattern`]: path pattern matching.
 //! - [`routes`]: one module per object type, named as in the Docker API reference.
 //! - [`events`]: event history and subscriptions.
 //! - [`execs`]: exec instances.
-//! - [`upgraded`]: hijacked connections that carry container streams.
+//! - [`hijack`]: hijacked connections that carry container streams.
 //! - [`query`], [`fields`]: Docker-compatible query string and JSON body parsing.
 //! - [`service_spec`], [`container_spec`], [`registry_auth`]: parsers for the main request types.
 //! - [`list`], [`logs`]: streaming responses.

@@ -117,7 +117,7 @@ async fn route(
     }
 }
 
-/// Serves an admitted client until it disconnects. See [`Listener::handle`] for the second handle.
+/// Serves an admitted client until it disconnects. See [`Listener::dup_socket`] for the second handle.
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
     handle: Option<UnixStream>,

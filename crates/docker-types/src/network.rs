@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(actual["Peers"].as_array().unwrap().len(), 1);
         assert_eq!(actual["Peers"][0]["Address6"], "fd00::a00:109");
         assert_eq!(
-            actual["MTU"]["Arithmetic"],
+            actual["MTU"]["Calculation"],
             "underlay 1400 (a) - VXLAN in WireGuard 110 = 1290 -> overlay 1290"
         );
         assert_eq!(actual["Services"][""]["VIP"], "10.0.1.254");

@@ -64,7 +64,7 @@ pub fn with_roots(node: &Node, roots: &RootCas) -> Value {
         .set("State", state(status.state()))
         .opt("Message", status.message)
         .set("Addr", status.addr)
-        .opt("HostnameTaken", status.hostname_conflict)
+        .opt("HostnameConflict", status.hostname_conflict)
         .build();
     object_header(&node.id, node.meta.as_ref())
         .set("Spec", spec)

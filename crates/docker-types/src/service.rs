@@ -32,7 +32,7 @@ pub fn service(service: &Service, networks: &Networks) -> Value {
         .set("Endpoint", endpoint.unwrap_or_else(|| json!({"Spec": {}})))
         .some("UpdateStatus", service.update_status.as_ref().map(update))
         .some("JobStatus", service.job_status.as_ref().map(job))
-        .opt("ScaleSteps", list(&service.scale_events, scale_event))
+        .opt("ScaleEvents", list(&service.scale_events, scale_event))
         .build()
 }
 
@@ -47,7 +47,7 @@ pub fn status(counts: &ServiceCounts) -> Value {
 
 fn scale_event(scale_event: &ScaleEvent) -> Value {
     json!({
-        "At": rfc3339(scale_event.timestamp.as_ref()),
+        "Timestamp": rfc3339(scale_event.timestamp.as_ref()),
         "From": scale_event.from,
         "To": scale_event.to,
         "Reason": scale_event.reason,
@@ -70,9 +70,9 @@ fn run(run: &JobRun) -> Value {
         .set("Iteration", run.iteration)
         .set("State", run_state(run.state()))
         .opt("StartedAt", rfc3339(run.started_at.as_ref()))
-        .opt("EndedAt", rfc3339(run.finished_at.as_ref()))
+        .opt("FinishedAt", rfc3339(run.finished_at.as_ref()))
         .opt("Message", run.message.as_str())
-        .opt("LeftOut", run.skipped)
+        .opt("Skipped", run.skipped)
         .build()
 }
 

@@ -43,7 +43,7 @@ pub enum Command {
     Shell(String),
 }
 
-/// Arguments and flags of `BACKUP_FILE` and `ADD`.
+/// Arguments and flags of `COPY` and `ADD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopySpec {
     pub sources: Vec<Source>,
@@ -66,7 +66,7 @@ pub struct CopySpec {
     pub keep_git_dir: bool,
 }
 
-/// A source of `BACKUP_FILE` or `ADD`.
+/// A source of `COPY` or `ADD`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     /// A path, glob pattern or URL.
@@ -75,7 +75,7 @@ pub enum Source {
     Heredoc(Heredoc),
 }
 
-/// Arguments and flags of `RUN_DURATION`.
+/// Arguments and flags of `RUN`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     pub command: Command,

@@ -29,12 +29,6 @@ pub enum EngineError {
     /// The operation is not valid in the container's current state.
     #[error("container {container} is {state}, cannot {operation}")]
     InvalidState { container: String, state: &'static str, operation: &'static str },
-    /// The container's shim predates support for exec sessions or privileged exec.
-    #[error(
-        "container {container} was started by an earlier version of swarmd that does not \
-         support this exec request: restart the container"
-    )]
-    OutdatedShim { container: String },
     /// No volume has this name.
     #[error("no such volume: {0}")]
     VolumeNotFound(String),

@@ -27,7 +27,6 @@ pub struct Plan {
     pub args: Vec<String>,
     pub env: Vec<String>,
     /// Environment variables for this run only. Entries in `env` take precedence.
-    #[serde(default)]
     pub run_env: Vec<String>,
     pub workdir: String,
     pub user: String,
@@ -36,16 +35,11 @@ pub struct Plan {
     pub domainname: Option<String>,
     pub mounts: Vec<PlanMount>,
     /// Paths to mask because a bind mount would expose protected host files.
-    #[serde(default)]
     pub masked_paths: Vec<MaskedPath>,
     pub network: NetworkMode,
-    #[serde(default)]
     pub pid: Sharing,
-    #[serde(default)]
     pub ipc: Sharing,
-    #[serde(default)]
     pub uts: Sharing,
-    #[serde(default)]
     pub cgroup_namespace: Sharing,
     pub resources: Resources,
     /// Names (`CAP_…`) of the capabilities granted to the container.
@@ -58,26 +52,18 @@ pub struct Plan {
     pub no_new_privileges: bool,
     pub shm_size: u64,
     /// Host UID of the container's root user, if the container has a user namespace.
-    #[serde(default)]
     pub userns_root_id: Option<u32>,
-    #[serde(default)]
     pub seccomp: SeccompFilter,
     /// AppArmor profile name.
-    #[serde(default)]
     pub apparmor: Option<String>,
-    #[serde(default)]
     pub devices: Devices,
     /// Whether to skip masking system paths and mounting them read-only.
-    #[serde(default)]
     pub system_paths: bool,
     /// Terminal size, if the main process has a terminal.
-    #[serde(default)]
     pub terminal: Option<TerminalSize>,
     /// Whether to keep stdin open.
-    #[serde(default)]
     pub stdin: bool,
     /// Hooks to run on the host during container creation, paired with their lifecycle stage.
-    #[serde(default)]
     pub hooks: Vec<(String, Hook)>,
 }
 
@@ -197,17 +183,14 @@ pub enum PlanMount {
         /// Whether to populate an empty source with the image's files at the target path.
         copy_up: bool,
         /// Volume name, for volume mounts.
-        #[serde(default)]
         volume: Option<String>,
         /// Additional `MOUNT_ATTR_…` flags, excluding the read-only flag.
-        #[serde(default)]
         flags: u64,
     },
     Tmpfs {
         target: PathBuf,
         size: Option<u64>,
         mode: u32,
-        #[serde(default)]
         options: Vec<String>,
     },
 }
@@ -235,7 +218,7 @@ impl PlanMount {
 }
 
 /// Marker sent on the shim's stdin instead of EOF to cancel creation when the container's prerequisites cannot be set up.
-pub const CANCEL_MARKER: &[u8] = b"called off\n";
+pub const CANCEL_MARKER: &[u8] = b"canceled\n";
 
 /// Header that precedes the `len` bytes of a secret or config on the shim's stdin.
 #[derive(Debug, Serialize, Deserialize)]

@@ -133,7 +133,6 @@ pub struct Device {
     /// Any combination of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
     /// Overrides for the device node in the container.
-    #[serde(default)]
     pub file: DeviceFile,
 }
 
@@ -205,7 +204,6 @@ pub enum MountKind {
         nocopy: bool,
         labels: BTreeMap<String, String>,
         /// Driver options (`type`, `o` and `device`) of a volume with external storage.
-        #[serde(default)]
         options: BTreeMap<String, String>,
     },
     /// A tmpfs. `size` is in bytes, and `mode` defaults to 1777 (octal).
@@ -213,7 +211,6 @@ pub enum MountKind {
         size: Option<u64>,
         mode: Option<u32>,
         /// `exec`, or kernel mount options such as `uid=1000`.
-        #[serde(default)]
         options: Vec<String>,
     },
 }

@@ -179,7 +179,6 @@ pub(crate) struct Record {
     /// The plan before CDI edits are applied.
     pub plan: Plan,
     /// CDI edits from the last start.
-    #[serde(default)]
     pub edits: Edits,
     /// Whether the container has secrets or configs, which are lost when the shim exits.
     pub has_files: bool,
@@ -190,10 +189,8 @@ pub(crate) struct Record {
     /// Stop signal number.
     pub stop_signal: i32,
     /// Opaque metadata stored by the container's owner.
-    #[serde(default)]
     pub metadata: serde_json::Value,
     /// Whether a standalone container has ever been set up. Until then, it has no shim and no exit status.
-    #[serde(default)]
     pub was_set_up: bool,
 }
 

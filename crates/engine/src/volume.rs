@@ -65,7 +65,6 @@ pub struct Volume {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     /// Driver options `type`, `o` and `device`. Empty if the data is stored in the volume's directory.
-    #[serde(default)]
     pub options: BTreeMap<String, String>,
     /// Creation time in nanoseconds since the Unix epoch.
     pub created_at: u64,
@@ -341,7 +340,7 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
     if dirs.is_empty() {
         return Ok(());
     }
-    std::thread::Builder::new().name("removals".to_owned()).spawn(move || {
+    std::thread::Builder::new().name("remove-volumes".to_owned()).spawn(move || {
         for trash in dirs {
             if let Err(error) = removal::remove(&trash) {
                 tracing::warn!(%error, "failed to remove {}", trash.display());

@@ -59,11 +59,7 @@ pub enum FileAction {
     /// Writes an archive of the container's root filesystem. Includes files hidden under volumes, but not the volumes' contents.
     Export,
     /// Extracts an archive into a directory. Files are owned by the container's root user unless `keep_owners` is set.
-    Unpack {
-        dir: PathBuf,
-        #[serde(default)]
-        keep_owners: bool,
-    },
+    Unpack { dir: PathBuf, keep_owners: bool },
 }
 
 /// Exit code of a [`FileAction`] if the path does not exist.
@@ -95,8 +91,7 @@ pub struct Command {
     pub workdir: Option<String>,
     /// Same format as [`crate::ContainerSpec::user`].
     pub user: Option<String>,
-    /// Whether the command gets all capabilities, regardless of the container's. Requires [`ShimState::privileges`].
-    #[serde(default)]
+    /// Whether the command gets all capabilities, regardless of the container's.
     pub privileged: bool,
 }
 
@@ -167,12 +162,6 @@ pub struct ShimState {
     pub started_at: Option<u64>,
     /// Bytes of output dropped because the log could not be written.
     pub dropped: u64,
-    /// Whether the shim supports [`Request::Open`]. Older shims do not.
-    #[serde(default)]
-    pub opens: bool,
-    /// Whether the shim supports [`Command::privileged`]. Older shims would run the command unprivileged.
-    #[serde(default)]
-    pub privileges: bool,
 }
 
 /// Encodes a frame header.

@@ -2,6 +2,7 @@
 //! command that started it.
 
 use std::fs::{self, File, OpenOptions};
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -25,6 +26,9 @@ const PORT: u16 = 2377;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time to wait for the daemon's first byte in one readiness probe.
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of log lines included in an error.
 const TAIL_LINES: usize = 8;
@@ -123,12 +127,20 @@ fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
     args
 }
 
-/// Waits until the daemon accepts connections on its control socket.
+/// Returns whether a server has sent its HTTP/2 preface on a new connection to `socket`.
+///
+/// A successful `connect` is not enough: the daemon binds the control socket early in its startup, before the Docker socket.
+fn is_serving(socket: &Path) -> bool {
+    let Ok(mut stream) = UnixStream::connect(socket) else { return false };
+    stream.set_read_timeout(Some(PREFACE_TIMEOUT)).is_ok() && stream.read_exact(&mut [0]).is_ok()
+}
+
+/// Waits until the daemon has started and serves its control socket. Its other sockets are open by then.
 pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Result<(), LabError> {
     let socket = layout.socket(host);
     let (mut ready, mut dead) = (false, false);
     wait_until(timeout, || {
-        ready = UnixStream::connect(&socket).is_ok();
+        ready = is_serving(&socket);
         dead = !ready && running_pid(layout, host).is_none();
         ready || dead
     });
@@ -136,7 +148,7 @@ pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Resu
         (true, _) => Ok(()),
         (false, true) => Err(exit_error(layout, host)),
         (false, false) => Err(LabError::Timeout {
-            description: format!("swarmd on host {host} did not open {}", socket.display()),
+            description: format!("swarmd on host {host} did not respond on {}", socket.display()),
             seconds: timeout.as_secs(),
         }),
     }
@@ -176,5 +188,24 @@ fn remove_if_exists(path: &Path) -> Result<(), LabError> {
             Err(LabError::on_path("remove", path)(error))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bound_socket_is_not_ready_until_server_responds() {
+        use std::io::Write;
+
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
+        let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        assert!(!is_serving(&socket));
+        drop(listener.accept().unwrap());
+        let server = std::thread::spawn(move || listener.accept().unwrap().0.write_all(&[0]));
+        assert!(is_serving(&socket));
+        server.join().unwrap().unwrap();
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
     }
     run(unshare.args(["--propagation", "slave", "true"]), "")?;
     let mut setup = enter(layout, host);
-    setup.args(["sh", "-c", SETUP_SCRIPT, "set-up", host]).arg(layout.host(host)).arg(HOST_RUN_DIR);
+    setup.args(["sh", "-c", SETUP_SCRIPT, "setup", host]).arg(layout.host(host)).arg(HOST_RUN_DIR);
     run(&mut setup, "").map(drop)
 }
 

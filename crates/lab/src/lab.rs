@@ -121,7 +121,7 @@ impl Lab {
 
     /// Acquires the lock that serializes cluster formation (`init` and `join`). Does not block other lab operations.
     pub fn lock_formation(&self, progress: Progress<'_>) -> Result<LockGuard, LabError> {
-        let path = self.layout.dir.join("forming.lock");
+        let path = self.layout.dir.join("init.lock");
         File::create(&path).map_err(LabError::on_path("create", &path))?;
         let on_wait = || progress(Step::Waiting { lab: self.record.name.clone() });
         lock::acquire(&path, on_wait)?.ok_or_else(|| self.not_found())

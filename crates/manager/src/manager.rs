@@ -141,7 +141,7 @@ async fn open_store(
         Err(StoreError::Corrupted(reason)) if has_peers => reason,
         result => return result,
     };
-    let backup_dir = config.dir.with_extension(format!("damaged-{}", new_raft_id()));
+    let backup_dir = config.dir.with_extension(format!("corrupt-{}", new_raft_id()));
     let (from, to) = (config.dir.clone(), backup_dir.clone());
     let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
     if let Err(error) = rename_result.map_err(std::io::Error::other).flatten() {

@@ -31,8 +31,8 @@ use crate::traces::Traces;
 /// Name of the shim binary, located next to the daemon binary.
 const SHIM_BINARY: &str = "swarmd-shim";
 /// Runtime subdirectories of the two DNS servers. The server for tasks stops when the node leaves the cluster.
-pub const TASK_DNS_DIR: &str = "names";
-pub const STANDALONE_DNS_DIR: &str = "names-of-users";
+pub const TASK_DNS_DIR: &str = "dns";
+pub const STANDALONE_DNS_DIR: &str = "dns-standalone";
 /// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
 const PRIVATE_DIRS: [&str; 5] = ["containers", "docker", TASK_DNS_DIR, STANDALONE_DNS_DIR, "net"];
 /// Error for manager requests while the node is not in a cluster.

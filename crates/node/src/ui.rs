@@ -77,7 +77,8 @@ async fn accept(
     site: Server,
     budgets: Budgets,
 ) {
-    let limit = budgets.connection_limit("visitor", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+    let limit =
+        budgets.connection_limit("anonymous-http", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
     loop {
         let (tcp, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -92,7 +93,8 @@ async fn accept(
             continue;
         };
         let (site, evicted) = (site.clone(), permit.activity.evicted.clone());
-        let account = budgets.account(swarm_budget::Caller::address(Tier::Visitor, remote.ip()));
+        let account =
+            budgets.account(swarm_budget::Caller::address(Tier::AnonymousHttp, remote.ip()));
         let connection = account.run(async move {
             if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
                 // A connection is not evicted while a logged-in user has a request on it, including an event stream.

@@ -71,7 +71,7 @@ impl ObjectKind {
             Self::Link => "link",
             Self::Address => "address",
             Self::Route => "route",
-            Self::Neighbor => "neighbour",
+            Self::Neighbor => "neighbor",
             Self::ForwardingEntry => "forwarding entry",
             Self::PolicyRoute => "policy route",
             Self::Nftables => "nftables object",

@@ -50,7 +50,7 @@ pub enum NetError {
     #[error("failed to create user namespace: {0}")]
     UserNamespace(#[source] io::Error),
     /// A kernel operation failed.
-    #[error("{operation}: {source}")]
+    #[error("failed to {operation}: {source}")]
     Kernel {
         /// The operation and the object, for example `add route 10.0.0.3/32`.
         operation: String,

@@ -34,15 +34,12 @@ pub(crate) struct NetworkRecord {
     pub name: String,
     pub vni: u32,
     pub subnet: Ipv4Net,
-    #[serde(rename = "extra_subnets")]
     pub extra_subnets: Vec<Ipv4Net>,
-    #[serde(rename = "ipv6")]
     pub ipv6: Option<Ipv6Subnet>,
     pub gateway: Ipv4Addr,
     pub node_address: Ipv4Addr,
     pub mtu: u32,
     pub internal: bool,
-    #[serde(default)]
     pub reachable: bool,
     pub ingress: bool,
     pub encrypted: bool,
@@ -55,20 +52,16 @@ pub(crate) struct NetworkRecord {
 pub(crate) struct SandboxRecord {
     pub id: String,
     /// Attachment of each link (`eth0`, `eth1`, …), or `None` if that link was disconnected.
-    #[serde(rename = "attachments")]
     pub links: Vec<Option<Attachment>>,
     pub ports: Vec<BoundPort>,
-    #[serde(rename = "macvlans", default)]
     pub macvlans: Vec<MacvlanAttachment>,
     /// First host UID mapped into the container's user namespace, if it has one.
-    #[serde(default)]
     pub ids: Option<u32>,
 }
 
 /// A container's attachment to a macvlan network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MacvlanAttachment {
-    #[serde(rename = "network")]
     pub network: MacvlanNetwork,
     /// Position among the container's interfaces.
     pub position: usize,

@@ -218,10 +218,8 @@ pub struct IngressPort {
     /// The service's virtual IP on the ingress network.
     pub vip: Ipv4Addr,
     /// Node address to bind, or `None` for all addresses.
-    #[serde(default)]
     pub host_ip: Option<Ipv4Addr>,
     /// Whether to forward only to local containers. A node without a local backend rejects connections.
-    #[serde(default)]
     pub local: bool,
 }
 

@@ -42,7 +42,7 @@ if (form) {
     plan.textContent = step === "deploy" ? "Deploying…" : "Simulating the deployment…";
     const [output, ok] = await postForm("/deploy", [...fields].filter(([, value]) => typeof value === "string"));
     showOutput(output);
-    plan.classList.toggle("bad", !ok);
+    plan.classList.toggle("danger", !ok);
     buttons[0].disabled = false;
     deployButton.disabled = !ok || step === "deploy";
     // Disabling a button removes its focus. Restore focus so that keyboard navigation does not restart at the top of the page.

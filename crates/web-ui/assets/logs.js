@@ -15,7 +15,7 @@ for (const panel of findAll("[data-log]")) {
   const scrollToBottom = () => follow.checked && (output.scrollTop = output.scrollHeight);
 
   const appendLine = (line) => {
-    const time = new Date(Number(BigInt(line.at) / 1000000n));
+    const time = new Date(Number(BigInt(line.timestamp) / 1000000n));
     const timestamp = createElement("small", { title: time.toLocaleString() }, time.toLocaleTimeString([], { hour12: false }));
     const name = panel.dataset.log.startsWith("task=") ? "" : taskName(line.task);
     const row = createElement("div", line.is_error ? { class: "error" } : {},
@@ -27,9 +27,11 @@ for (const panel of findAll("[data-log]")) {
   const connect = () => {
     source = new EventSource(`/log?${panel.dataset.log}&key=${pageKey()}${lastEventId ? `&after=${lastEventId}` : ""}`);
     source.addEventListener("lines", (event) => {
-      const { lines = [], gaps = [] } = JSON.parse(event.data);
+      const { lines = [], read_errors: readErrors = [] } = JSON.parse(event.data);
       lines.forEach(appendLine);
-      for (const gap of gaps) output.append(createElement("div", { class: "gap" }, `Some logs are unavailable: ${gap}`));
+      for (const error of readErrors) {
+        output.append(createElement("div", { class: "read-error" }, `Some logs are unavailable: ${error}`));
+      }
       if (lines.length) lastEventId = event.lastEventId;
       while (output.childElementCount > MAX_LINES) output.firstChild.remove();
       scrollToBottom();

@@ -81,8 +81,8 @@ function patchChildren(current, updated) {
       current.insertBefore(child, cursor);
       continue;
     }
-    if (child.dataset?.same) {
-      cursor = retainUnchanged(current, existing, child.dataset.same, cursor, childrenByKey);
+    if (child.dataset?.unchanged) {
+      cursor = retainUnchanged(current, existing, child.dataset.unchanged, cursor, childrenByKey);
       continue;
     }
     childrenByKey.delete(key);
@@ -103,7 +103,7 @@ const emit = (name) => document.dispatchEvent(new Event(name));
 
 function applyChange(change) {
   emit("before-change");
-  for (const { id, html } of change.parts) {
+  for (const { id, html } of change.fragments) {
     const updated = parseHtml(html).firstElementChild;
     const current = document.getElementById(id);
     if (current) patchElement(current, updated);
@@ -112,9 +112,9 @@ function applyChange(change) {
   if (change.order) {
     let cursor = live.firstChild;
     for (const id of change.order) {
-      const part = document.getElementById(id);
-      if (part === cursor) cursor = cursor.nextSibling;
-      else if (part) live.insertBefore(part, cursor);
+      const fragment = document.getElementById(id);
+      if (fragment === cursor) cursor = cursor.nextSibling;
+      else if (fragment) live.insertBefore(fragment, cursor);
     }
     while (cursor) {
       const next = cursor.nextSibling;
@@ -137,8 +137,8 @@ function updateStaleBanner() {
   const elapsed = performance.now() - lastSyncTime;
   const isStale = elapsed > STALE_AFTER_MS;
   document.body.classList.toggle("stale", isStale);
-  find("#fresh").hidden = isStale;
-  const banner = find("#old");
+  find("#live-indicator").hidden = isStale;
+  const banner = find("#stale-banner");
   banner.hidden = !isStale;
   if (!isStale) return;
   const age = Number.isFinite(elapsed) ? `is ${formatAge(Math.floor(elapsed / 1000))} old` : "may be out of date";
@@ -151,17 +151,17 @@ function connect() {
   source?.close();
   const { page, state } = live.dataset;
   source = new EventSource(`/live?${new URLSearchParams({ page, state })}`);
-  source.addEventListener("parts", (event) => {
+  source.addEventListener("patch", (event) => {
     applyChange(JSON.parse(event.data));
     live.dataset.state = event.lastEventId;
   });
-  source.addEventListener("beat", (event) => {
+  source.addEventListener("heartbeat", (event) => {
     const heartbeat = JSON.parse(event.data);
     lastSyncTime = heartbeat.age === null ? -Infinity : performance.now() - heartbeat.age;
-    staleReason = heartbeat.why;
+    staleReason = heartbeat.error;
     updateStaleBanner();
   });
-  source.addEventListener("again", resync);
+  source.addEventListener("resync", resync);
   source.onerror = () => {
     // The browser reconnects automatically unless the stream is closed.
     if (source.readyState === EventSource.CLOSED) setTimeout(resync, 1000);
@@ -209,12 +209,12 @@ async function loadPanel(panel) {
     text = "no response from the server";
   }
   panel.classList.add("stale");
-  if (!panel.firstElementChild) panel.replaceChildren(createElement("p", { class: "soft" }, text));
+  if (!panel.firstElementChild) panel.replaceChildren(createElement("p", { class: "muted" }, text));
 }
 
 for (const panel of findAll("[data-load]")) {
   loadPanel(panel);
-  const { every: intervalSeconds, afterChange } = panel.dataset;
+  const { interval: intervalSeconds, afterChange } = panel.dataset;
   if (intervalSeconds) setInterval(() => document.hidden || loadPanel(panel), intervalSeconds * 1000);
   let debounceTimer;
   if (afterChange !== undefined) {
@@ -242,9 +242,9 @@ const CONFIRMATIONS = {
 };
 
 function showToast(text, isError) {
-  const toast = find("#said");
+  const toast = find("#toast");
   toast.textContent = text;
-  toast.classList.toggle("bad", isError);
+  toast.classList.toggle("danger", isError);
   toast.hidden = false;
   clearTimeout(showToast.timer);
   showToast.timer = setTimeout(() => (toast.hidden = true), isError ? 15000 : 4000);
@@ -262,8 +262,8 @@ async function postForm(path, fields) {
 }
 
 function confirmAction(button) {
-  const { ask: action, value = "" } = button.dataset;
-  const { of: id, name = id } = button.closest("[data-of]").dataset;
+  const { action, value = "" } = button.dataset;
+  const { target: id, name = id } = button.closest("[data-target]").dataset;
   const [title, text, confirmLabel] = CONFIRMATIONS[action](name, value);
   const replicasInput = createElement("input", { type: "number", min: 0, value, "aria-label": "Number of tasks" });
   const dialog = createElement("dialog", { "aria-labelledby": "confirm-title" },
@@ -272,14 +272,14 @@ function confirmAction(button) {
       createElement("p", {}, text),
       ...(action === "scale" ? [replicasInput] : []),
       createElement("div", { class: "actions" },
-        createElement("button", { value: "yes", class: action === "remove" ? "bad" : "main" }, confirmLabel),
+        createElement("button", { value: "confirm", class: action === "remove" ? "danger" : "primary" }, confirmLabel),
         // Focus Cancel by default so that pressing Enter does not remove the service.
-        createElement("button", { value: "no", formnovalidate: "", ...(action === "remove" && { autofocus: "" }) }, "Cancel"))));
+        createElement("button", { value: "cancel", formnovalidate: "", ...(action === "remove" && { autofocus: "" }) }, "Cancel"))));
   document.body.append(dialog);
   dialog.addEventListener("close", async () => {
     dialog.remove();
     button.focus();
-    if (dialog.returnValue !== "yes") return;
+    if (dialog.returnValue !== "confirm") return;
     const kind = ["active", "pause", "drain"].includes(action) ? "node" : "service";
     const path = `/${kind}/${encodeURIComponent(id)}/${action}`;
     const [message, ok] = await postForm(path, { value: action === "scale" ? replicasInput.value : value });
@@ -290,7 +290,7 @@ function confirmAction(button) {
 }
 
 document.addEventListener("click", (event) => {
-  const button = event.target.closest("[data-ask]");
+  const button = event.target.closest("[data-action]");
   if (button) confirmAction(button);
 });
 

@@ -4,7 +4,7 @@
 const panel = find("#terminal");
 const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => find(selector, panel));
 
-function open() {
+function openTerminal() {
   const style = getComputedStyle(document.documentElement);
   const color = (name) => style.getPropertyValue(name).trim();
   const terminal = new Terminal({
@@ -52,4 +52,4 @@ function open() {
   };
 }
 
-button.addEventListener("click", open);
+button.addEventListener("click", openTerminal);

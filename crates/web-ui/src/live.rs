@@ -1,5 +1,5 @@
 //! Live page updates over server-sent events. Each view is rendered once for all subscribers and compared with its
-//! previous rendering, and only the changed parts are sent.
+//! previous rendering, and only the changed fragments are sent.
 //!
 //! A client sends its state ID and receives the changes since that state. If the state is too old, the client is
 //! instructed to reload.
@@ -52,7 +52,7 @@ struct Inner {
 /// A rendered view and its subscribers.
 struct Channel {
     version: u64,
-    sheet: PageContent,
+    content: PageContent,
     /// Recent changes, each with the version that it produces.
     changes: VecDeque<(u64, Bytes)>,
     sender: broadcast::Sender<Bytes>,
@@ -63,7 +63,8 @@ struct Channel {
 struct Heartbeat<'a> {
     /// Milliseconds since the cache was last confirmed as current, or `None` if it never was.
     age: Option<u128>,
-    why: &'a str,
+    /// Reason why the cache is stale, or empty if it is current.
+    error: &'a str,
 }
 
 impl LiveViews {
@@ -89,7 +90,7 @@ impl LiveViews {
         self.0.cache.wait_ready(INITIAL_SYNC_TIMEOUT).await;
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view);
-        (self.0.state_id(channel.version), channel.sheet.clone())
+        (self.0.state_id(channel.version), channel.content.clone())
     }
 
     /// Returns the event stream for a client with the state ID `state`.
@@ -137,7 +138,7 @@ impl Inner {
         }
         let channel = channels.entry(view.clone()).or_insert_with(|| Channel {
             version: 0,
-            sheet: view.render(&self.cache.read()),
+            content: view.render(&self.cache.read()),
             changes: VecDeque::new(),
             sender: broadcast::channel(QUEUE_SIZE).0,
             last_used: Instant::now(),
@@ -156,12 +157,12 @@ impl Channel {
         is_retained.then(|| later.map(|(_, change)| change.clone()).collect())
     }
 
-    /// Stores `sheet` and broadcasts its difference from the previous content.
-    fn publish(&mut self, sheet: PageContent, state_id: impl Fn(u64) -> String) {
-        let Some(change) = sheet.diff(&self.sheet) else { return };
+    /// Stores `content` and broadcasts its difference from the previous content.
+    fn publish(&mut self, content: PageContent, state_id: impl Fn(u64) -> String) {
+        let Some(change) = content.diff(&self.content) else { return };
         self.version += 1;
-        let event = sse_event("parts", Some(&state_id(self.version)), &change);
-        self.sheet = sheet;
+        let event = sse_event("patch", Some(&state_id(self.version)), &change);
+        self.content = content;
         self.changes.push_back((self.version, event.clone()));
         if self.changes.len() > HISTORY_SIZE {
             self.changes.pop_front();
@@ -202,12 +203,12 @@ async fn send_heartbeats(inner: Weak<Inner>, mut sync_status: watch::Receiver<Sy
 
 fn heartbeat_event(sync_status: &SyncStatus) -> Bytes {
     let age = sync_status.confirmed_at.map(|at| at.elapsed().as_millis());
-    sse_event("beat", None, &Heartbeat { age, why: &sync_status.error })
+    sse_event("heartbeat", None, &Heartbeat { age, error: &sync_status.error })
 }
 
-/// Returns the event that instructs a page to reload its parts.
+/// Returns the event that instructs a page to reload its content.
 fn reload_event() -> Bytes {
-    sse_event("again", None, &())
+    sse_event("resync", None, &())
 }
 
 /// Encodes a server-sent event (HTML Standard, section 9.2). The JSON data contains no line breaks.
@@ -221,15 +222,17 @@ pub fn sse_event(name: &str, id: Option<&str>, data: &impl Serialize) -> Bytes {
 mod tests {
     use super::*;
 
-    fn sheet(parts: &[(&str, &str)]) -> PageContent {
+    fn content(fragments: &[(&str, &str)]) -> PageContent {
         let text = |html: &str| maud::PreEscaped(html.to_owned());
-        parts.iter().fold(PageContent::new("map"), |sheet, (id, html)| sheet.with(*id, text(html)))
+        fragments
+            .iter()
+            .fold(PageContent::new("map"), |page, (id, html)| page.with(*id, text(html)))
     }
 
     fn channel() -> Channel {
         Channel {
             version: 0,
-            sheet: sheet(&[("a", "1"), ("b", "1")]),
+            content: content(&[("a", "1"), ("b", "1")]),
             changes: VecDeque::new(),
             sender: broadcast::channel(QUEUE_SIZE).0,
             last_used: Instant::now(),
@@ -237,14 +240,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn broadcasts_only_changed_parts_once() {
+    async fn broadcasts_only_changed_fragments_once() {
         let mut channel = channel();
         let mut readers = [channel.sender.subscribe(), channel.sender.subscribe()];
-        channel.publish(sheet(&[("a", "1"), ("b", "1")]), |n| n.to_string());
-        channel.publish(sheet(&[("b", "2"), ("a", "1")]), |n| n.to_string());
+        channel.publish(content(&[("a", "1"), ("b", "1")]), |n| n.to_string());
+        channel.publish(content(&[("b", "2"), ("a", "1")]), |n| n.to_string());
         let [one, other] = readers.each_mut().map(|reader| reader.try_recv().unwrap());
-        let data = r#"{"order":["b","a"],"parts":[{"id":"b","html":"2"}]}"#;
-        assert_eq!(one, format!("event: parts\nid: 1\ndata: {data}\n\n"));
+        let data = r#"{"order":["b","a"],"fragments":[{"id":"b","html":"2"}]}"#;
+        assert_eq!(one, format!("event: patch\nid: 1\ndata: {data}\n\n"));
         assert_eq!(one.as_ptr(), other.as_ptr());
     }
 
@@ -254,7 +257,7 @@ mod tests {
         assert_eq!(channel.changes_since(0), Some(Vec::new()));
         assert_eq!(channel.changes_since(1), None, "future version should be rejected");
         for n in 1..=HISTORY_SIZE + 2 {
-            channel.publish(sheet(&[("a", &n.to_string())]), |n| n.to_string());
+            channel.publish(content(&[("a", &n.to_string())]), |n| n.to_string());
         }
         assert_eq!(channel.changes_since(1), None);
         assert_eq!(channel.changes_since(2).map(|missed| missed.len()), Some(HISTORY_SIZE));

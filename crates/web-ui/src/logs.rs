@@ -31,7 +31,7 @@ const MAX_EVENT_BYTES: usize = 256 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct LogLine {
     /// Nanoseconds since the Unix epoch. Sent as a string, because the value exceeds the precision of a JavaScript number.
-    at: String,
+    timestamp: String,
     task: String,
     is_error: bool,
     text: String,
@@ -59,7 +59,7 @@ impl LineBuffer {
         }
         let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
         let line = LogLine {
-            at: timestamp.to_string(),
+            timestamp: timestamp.to_string(),
             task: key.0,
             is_error: message.stream == i32::from(LogStream::Stderr),
             text: String::from_utf8_lossy(&data).into_owned(),
@@ -82,13 +82,13 @@ struct LogBatch<'a> {
     lines: &'a [LogLine],
     /// Errors that occurred while reading logs.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    gaps: &'a [String],
+    read_errors: &'a [String],
 }
 
 struct LogFollower {
     stream: Streaming<SubscribeLogsMessage>,
     lines: LineBuffer,
-    gaps: Vec<String>,
+    read_errors: Vec<String>,
     is_closed: bool,
     /// Whether the log is complete and no more lines can follow.
     is_complete: bool,
@@ -112,8 +112,8 @@ pub async fn follow(
         Ok(stream) => stream.into_inner(),
         Err(status) => return Err(client.classify_error(status).await),
     };
-    let (lines, gaps) = (LineBuffer::default(), Vec::new());
-    let follower = LogFollower { stream, lines, gaps, is_closed: false, is_complete: false };
+    let (lines, read_errors) = (LineBuffer::default(), Vec::new());
+    let follower = LogFollower { stream, lines, read_errors, is_closed: false, is_complete: false };
     Ok(stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((events, follower))
@@ -136,8 +136,8 @@ impl LogFollower {
                 () = sleep_until(deadline) => break,
             }
         }
-        let gaps = std::mem::take(&mut self.gaps);
-        let mut output = encode_events(&self.lines.take(), &gaps);
+        let read_errors = std::mem::take(&mut self.read_errors);
+        let mut output = encode_events(&self.lines.take(), &read_errors);
         if self.is_complete {
             output.extend(sse_event("end", None, &()));
         }
@@ -148,7 +148,7 @@ impl LogFollower {
         match message {
             Ok(Some(message)) => {
                 message.messages.into_iter().for_each(|part| self.lines.push(part));
-                self.gaps.extend(message.read_errors);
+                self.read_errors.extend(message.read_errors);
             }
             // The log is complete.
             Ok(None) => (self.is_closed, self.is_complete) = (true, true),
@@ -158,19 +158,19 @@ impl LogFollower {
     }
 }
 
-fn encode_events(lines: &[LogLine], gaps: &[String]) -> Vec<u8> {
+fn encode_events(lines: &[LogLine], read_errors: &[String]) -> Vec<u8> {
     let mut output = Vec::new();
     let (mut start, mut size) = (0, 0);
     for (index, line) in lines.iter().enumerate() {
         size += line.text.len();
         if size >= MAX_EVENT_BYTES || index + 1 == lines.len() {
-            let batch = LogBatch { lines: &lines[start..=index], gaps: &[] };
-            output.extend(sse_event("lines", Some(&line.at), &batch));
+            let batch = LogBatch { lines: &lines[start..=index], read_errors: &[] };
+            output.extend(sse_event("lines", Some(&line.timestamp), &batch));
             (start, size) = (index + 1, 0);
         }
     }
-    if !gaps.is_empty() {
-        output.extend(sse_event("lines", None, &LogBatch { lines: &[], gaps }));
+    if !read_errors.is_empty() {
+        output.extend(sse_event("lines", None, &LogBatch { lines: &[], read_errors }));
     }
     output
 }
@@ -220,7 +220,7 @@ mod tests {
         let mut lines = LineBuffer::default();
         lines.push(message("a", 7, "<b>\n", false));
         let text = String::from_utf8(encode_events(&lines.take(), &[])).unwrap();
-        let data = r#"{"lines":[{"at":"7","task":"a","is_error":false,"text":"<b>\n"}]}"#;
+        let data = r#"{"lines":[{"timestamp":"7","task":"a","is_error":false,"text":"<b>\n"}]}"#;
         assert_eq!(text, format!("event: lines\nid: 7\ndata: {data}\n\n"));
     }
 }

@@ -58,12 +58,12 @@ impl Layout<'_> {
                     }
                 }
                 body {
-                    a.skip href="#main" { "Skip to content" }
+                    a.skip-link href="#main" { "Skip to content" }
                     (self.header())
-                    p #old role="status" hidden {}
+                    p #stale-banner role="status" hidden {}
                     main #main { (main) }
-                    div #tip role="tooltip" hidden {}
-                    p #said role="status" hidden {}
+                    div #tooltip role="tooltip" hidden {}
+                    p #toast role="status" hidden {}
                 }
             }
         };
@@ -86,7 +86,7 @@ impl Layout<'_> {
                         a href=(path) aria-current=[is_current(path).then_some("page")] { (name) }
                     }
                 }
-                span #fresh hidden { "live" }
+                span #live-indicator hidden { "live" }
                 button #theme type="button" aria-label="Toggle theme" { "◐" }
                 span.user { (self.user) }
                 button #logout type="button" { "Log out" }
@@ -95,16 +95,17 @@ impl Layout<'_> {
     }
 }
 
-/// Renders the content of a live page. `state` is the state ID of `sheet`.
-pub fn live(view: &View, title: &str, state: &str, sheet: &PageContent) -> Markup {
-    let parts = sheet.fragments.iter().map(|part| part.html.as_str()).collect::<String>();
+/// Renders the content of a live page. `state` is the state ID of `content`.
+pub fn live(view: &View, title: &str, state: &str, content: &PageContent) -> Markup {
+    let fragments: String =
+        content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
     html! {
-        div.top {
+        div.page-header {
             h1 { (title) }
             @if matches!(view, View::Map | View::Services | View::Events) { (filter()) }
         }
-        div #live class=(sheet.class) data-page=(view.path()) data-state=(state) {
-            (PreEscaped(parts))
+        div #live class=(content.class) data-page=(view.path()) data-state=(state) {
+            (PreEscaped(fragments))
         }
         (panels(view))
     }
@@ -122,7 +123,7 @@ fn panels(view: &View) -> Markup {
     match view {
         View::Map | View::Services => html! {},
         View::Events => html! {
-            section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-every="2" {} }
+            section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
         },
         View::Service(name) => html! {
             details #settings {
@@ -141,7 +142,7 @@ fn panels(view: &View) -> Markup {
             section.panel #terminal data-task=(id) {
                 h2 { "Terminal" }
                 button type="button" data-open { "Open shell" }
-                p.soft hidden {}
+                p.muted hidden {}
                 div.screen hidden {}
             }
             (log_panel(&format!("task={id}")))
@@ -151,17 +152,17 @@ fn panels(view: &View) -> Markup {
 
 fn usage_panel(query: &str) -> Markup {
     html! {
-        section.panel.chart_row {
+        section.panel.charts {
             h2 { "Usage" }
-            div data-load={ "/panel/usage?" (query) } data-every="10" {}
+            div data-load={ "/panel/usage?" (query) } data-interval="10" {}
         }
     }
 }
 
 fn log_panel(query: &str) -> Markup {
     html! {
-        section.panel.log_panel data-log=(query) {
-            div.bar {
+        section.panel.log-panel data-log=(query) {
+            div.toolbar {
                 h2 { "Logs" }
                 input type="search" placeholder="Filter logs…"
                     aria-label="Filter log lines by text" autocomplete="off"
@@ -176,23 +177,23 @@ fn log_panel(query: &str) -> Markup {
 /// Renders the usage page.
 pub fn usage() -> Markup {
     html! {
-        div.top { h1 { "Usage" } }
-        section.panel.chart_row { div data-load="/panel/usage" data-every="10" {} }
+        div.page-header { h1 { "Usage" } }
+        section.panel.charts { div data-load="/panel/usage" data-interval="10" {} }
     }
 }
 
 /// Renders the deploy page. If `is_enabled` is false, shows the equivalent CLI command instead.
 pub fn deploy(is_enabled: bool) -> Markup {
     html! {
-        div.top { h1 { "Deploy a stack" } }
+        div.page-header { h1 { "Deploy a stack" } }
         @if is_enabled {
             form #deploy method="post" action="/deploy" {
                 div.file {
-                    label.line {
+                    label.field {
                         span { "Name" }
                         input name="stack" required autocomplete="off" spellcheck="false";
                     }
-                    label.line {
+                    label.field {
                         span { "Compose file" } input type="file" accept=".yml,.yaml";
                     }
                     textarea name="file" rows="22" required spellcheck="false"
@@ -207,10 +208,9 @@ pub fn deploy(is_enabled: bool) -> Markup {
                     }
                 }
                 div.plan {
-                    p.soft {
+                    p.muted {
                         "The preview lists the planned changes and task placements. An existing \
-                         stack with "
-                        "the same name is updated to match the file."
+                         stack with the same name is updated to match the file."
                     }
                     pre #plan tabindex="0" aria-live="polite" aria-label="Plan" hidden {}
                 }
@@ -241,8 +241,8 @@ pub fn login(has_form: bool) -> String {
         form #login {
             input type="file" name="file" required accept=".dockercontext"
                 aria-label="Client context file";
-            button.main type="submit" { "Log in" }
-            p.bad role="status" {}
+            button.primary type="submit" { "Log in" }
+            p.danger role="status" {}
         }
         script src=(asset::path("login.js")) defer {}
     };
@@ -260,7 +260,7 @@ fn standalone_page(title: &str, content: &Markup) -> String {
                 link rel="icon" href=(asset::path("icon.svg"));
                 link rel="stylesheet" href=(asset::path("page.css"));
             }
-            body.message_page { main { h1 { (title) } (content) } }
+            body.message-page { main { h1 { (title) } (content) } }
         }
     };
     page.into_string()

@@ -35,14 +35,14 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
     let mut events = match client.audit().list_audit_events(request).await {
         Ok(response) => response.into_inner().events,
         Err(status) if is_unsupported_or_denied(status.code()) => {
-            return Ok(html! { p.soft { "The audit log is available only to admins." } });
+            return Ok(html! { p.muted { "The audit log is available only to admins." } });
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
     events.reverse();
     events.truncate(MAX_AUDIT_EVENTS);
     Ok(html! {
-        @if events.is_empty() { p.soft { "No audit events in the last 24 hours." } }
+        @if events.is_empty() { p.muted { "No audit events in the last 24 hours." } }
         @else {
             table {
                 thead { tr {
@@ -50,14 +50,14 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
                 } }
                 tbody { @for event in &events {
                     tr {
-                        td.when { (format::time(event.timestamp.as_ref())) }
+                        td.timestamp { (format::time(event.timestamp.as_ref())) }
                         td title=(event.source_addr) { (event.user) }
                         td {
                             (event.action.replace('_', " "))
                             @if event.count > 1 { " ×" (event.count) }
                         }
                         td { (event.object) @if !event.node.is_empty() { " on " (event.node) } }
-                        td.bad[event.outcome != "done"] { (event.outcome) }
+                        td.danger[event.outcome != "done"] { (event.outcome) }
                     }
                 } }
             }
@@ -71,18 +71,18 @@ pub async fn versions(client: &Client, name: String) -> Result<Markup, CallError
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let versions = service_versions(&service);
     Ok(html! {
-        table data-of=(name) {
+        table data-target=(name) {
             thead { tr {
                 th.num { "Version" } th { "Since" } th { "Image" } th { "Changed" } td {}
             } }
             tbody { @for (index, version) in versions.iter().enumerate() {
                 tr {
                     td.num { (version.number) }
-                    td.when { (format::time(version.since.as_ref())) }
+                    td.timestamp { (format::time(version.since.as_ref())) }
                     td.image { (image(version.spec)) }
                     td { (version.changed.join(", ")) }
-                    td { @if index == 0 { span.soft { "current" } } @else {
-                        button type="button" data-ask="rollback" data-value=(version.number) {
+                    td { @if index == 0 { span.muted { "current" } } @else {
+                        button type="button" data-action="rollback" data-value=(version.number) {
                             "Restore this version…"
                         }
                     } }
@@ -131,7 +131,7 @@ pub async fn usage(
     let response = match client.usage().get_usage(request).await {
         Ok(response) => response.into_inner(),
         Err(status) if is_unsupported_or_denied(status.code()) => {
-            return Ok(html! { p.soft { "Usage metrics are not available." } });
+            return Ok(html! { p.muted { "Usage metrics are not available." } });
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
@@ -161,7 +161,9 @@ fn charts(cluster: &Cluster, mut usage: GetUsageResponse, query: &UsageQuery) ->
     let name = |id: &str| cluster.services.get(id).map_or("", |service| service.spec_name());
     html! {
         h2 { "Nodes" }
-        @for series in &usage.nodes { (chart_row(cluster, cluster.hostname(&series.id), series, true)) }
+        @for series in &usage.nodes {
+            (chart_row(cluster, cluster.hostname(&series.id), series, true))
+        }
         @if !usage.services.is_empty() { h2 { "Services" } }
         @for series in &usage.services { (chart_row(cluster, name(&series.id), series, false)) }
     }
@@ -178,7 +180,7 @@ fn chart_row(cluster: &Cluster, name: &str, series: &UsageSeries, is_node: bool)
         Chart { title, unit, max, value }.render(&series.samples)
     };
     html! {
-        div.chart_row.named[!name.is_empty()] {
+        div.chart-row.titled[!name.is_empty()] {
             @if !name.is_empty() { h3 { (name) } }
             (chart("CPU", Unit::Cpus, cpus, |sample| sample.nano_cpus))
             (chart("Memory", Unit::Bytes, memory, |sample| sample.memory_bytes))

@@ -184,9 +184,9 @@ async fn view(
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
     let view = View::from_path(uri.path()).ok_or_else(HttpError::not_found)?;
-    let (state, sheet) = server.0.live.snapshot(&view).await;
+    let (state, content) = server.0.live.snapshot(&view).await;
     let title = view.title(&server.0.live.cache().read());
-    let main = page::live(&view, &title, &state, &sheet);
+    let main = page::live(&view, &title, &state, &content);
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js"], &[]),

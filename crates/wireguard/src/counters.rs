@@ -11,30 +11,30 @@ pub enum DropReason {
     /// A frame from the kernel has headers that are inconsistent with its length.
     Malformed,
     /// The destination MAC address belongs to no node in the network. This includes broadcasts and multicasts.
-    NoMember,
+    UnknownDestination,
     /// The destination node is not in the mesh, or its keys are not available.
-    NoPeer,
+    UnknownPeer,
     /// The UDP socket returned an error.
-    NotSent,
+    SendError,
     /// The datagram is not WireGuard, or matches no session or key.
-    Foreign,
+    Unauthenticated,
     /// An authenticated frame has a source address that does not belong to its sender.
-    Forged,
+    Spoofed,
     /// An authenticated frame is addressed to a network that does not exist on this node.
-    NoNetwork,
+    UnknownNetwork,
     /// The TAP device returned an error.
-    NotWritten,
+    WriteError,
 }
 
 const NAMES: [(DropReason, &str); 8] = [
     (DropReason::Malformed, "malformed"),
-    (DropReason::NoMember, "no-member"),
-    (DropReason::NoPeer, "no-peer"),
-    (DropReason::NotSent, "not-sent"),
-    (DropReason::Foreign, "foreign"),
-    (DropReason::Forged, "forged"),
-    (DropReason::NoNetwork, "no-network"),
-    (DropReason::NotWritten, "not-written"),
+    (DropReason::UnknownDestination, "unknown-destination"),
+    (DropReason::UnknownPeer, "unknown-peer"),
+    (DropReason::SendError, "send-error"),
+    (DropReason::Unauthenticated, "unauthenticated"),
+    (DropReason::Spoofed, "spoofed"),
+    (DropReason::UnknownNetwork, "unknown-network"),
+    (DropReason::WriteError, "write-error"),
 ];
 
 /// Drop counters by reason.

@@ -105,7 +105,6 @@ pub struct Peer {
     /// UDP listen port. Overridden if the peer sends from a different port.
     pub port: u16,
     /// Allowed key pairs, in order of preference.
-    #[serde(rename = "links")]
     pub key_pairs: Vec<KeyPair>,
 }
 
@@ -117,7 +116,6 @@ pub struct KeyPair {
     /// Remote public key.
     pub peer: PublicKey,
     /// Preshared key, derived from the cluster secret by both nodes.
-    #[serde(rename = "shared")]
     pub shared_key: SharedKey,
 }
 
@@ -142,7 +140,6 @@ pub struct Member {
     /// MAC address of the node's interface.
     pub mac: [u8; 6],
     /// IP addresses assigned to the node and its containers on this network.
-    #[serde(rename = "owns")]
     pub addresses: Vec<IpAddr>,
 }
 

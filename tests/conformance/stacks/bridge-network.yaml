@@ -1,4 +1,4 @@
-# expect: {"ok": true, "warnings_contain": ["networks.back.driver: taken for overlay"]}
+# expect: {"ok": true, "warnings_contain": ["networks.back.driver: treated as overlay"]}
 services:
   app: {image: app, networks: [back]}
 networks:

@@ -1,3 +1,3 @@
-# expect: {"ok": false, "message_contains": "services.app: no image specified: name one with image"}
+# expect: {"ok": false, "message_contains": "services.app: no image specified: set the image key"}
 services:
   app: {build: .}

@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "configs.alerts.template_driver: the data is no template: unknown placeholder {{.CommonLabels.alertname}}: want"}
+# expect: {"ok": false, "message_contains": "configs.alerts.template_driver: invalid template: unknown placeholder {{.CommonLabels.alertname}}: expected"}
 services:
   app: {image: prom/alertmanager, configs: [alerts]}
 configs:

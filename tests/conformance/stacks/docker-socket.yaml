@@ -1,4 +1,4 @@
-# expect: {"ok": true, "warnings_contain": ["docker-socket.yaml:9:9: services.proxy.volumes: whoever gets in there has Docker's API"]}
+# expect: {"ok": true, "warnings_contain": ["docker-socket.yaml:9:9: services.proxy.volumes: this mount grants full access to the cluster's Docker API"]}
 services:
   proxy:
     image: traefik:3

@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "log-driver-elsewhere.yaml:6:7: services.app.logging: log driver loki is not built yet: remove it"}
+# expect: {"ok": false, "message_contains": "log-driver-elsewhere.yaml:6:7: services.app.logging: log driver loki is not supported: remove it"}
 services:
   app:
     image: app

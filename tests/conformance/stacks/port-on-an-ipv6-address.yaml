@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "publishing on IPv6 addresses is not built yet"}
+# expect: {"ok": false, "message_contains": "publishing on IPv6 addresses is not supported"}
 services:
   a:
     image: busybox

@@ -1,4 +1,4 @@
-# expect: {"ok": true, "warnings_contain": ["services.agent.volumes: whoever gets in there has Docker's API"], "services": {"agent": {"mounts": [{"target": "/var/lib/docker/volumes"}, {"target": "/var/run/docker.sock"}]}, "portainer": {"command": ["-H", "tcp://tasks.agent:9001", "--tlsskipverify"]}}}
+# expect: {"ok": true, "warnings_contain": ["services.agent.volumes: this mount grants full access to the cluster's Docker API"], "services": {"agent": {"mounts": [{"target": "/var/lib/docker/volumes"}, {"target": "/var/run/docker.sock"}]}, "portainer": {"command": ["-H", "tcp://tasks.agent:9001", "--tlsskipverify"]}}}
 version: '3.2'
 
 services:

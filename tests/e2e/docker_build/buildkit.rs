@@ -68,7 +68,7 @@ fn build_and_prune_are_audited_once() {
     docker.cluster.ctl("m1", &["init"]).ok();
     docker.write(&[("app/Dockerfile", "FROM busybox\nLABEL a=b\n")]);
     docker.run("docker build -t app:1 app && docker buildx prune -f").ok();
-    let format = "{{.User}}|{{.Action}}|{{.Object}}|{{.Node}}|{{.Outcome}}|{{.Times}}";
+    let format = "{{.User}}|{{.Action}}|{{.Object}}|{{.Node}}|{{.Outcome}}|{{.Count}}";
     let events = eventually("the prune is recorded", || {
         let events = docker.cluster.ctl("m1", &["audit", "--format", format]).ok();
         if events.contains("prune_build_cache") { Ok(events) } else { Err(events) }
@@ -135,15 +135,11 @@ fn reports_error_lines_and_rejects_unsupported_options() {
         ("FROM busybox\nRUN echo a; exit 3\n", "", "   2 | >>> RUN echo a"),
         ("FROM busybox\nRUNN x\n", "", "unknown instruction: RUNN"),
         ("FROM busybox\nCOPY ../../../etc/shadow /\n", "", "not found"),
-        ("FROM busybox\n", "--cgroup-parent x", "cgroup-parent of a build is not supported"),
+        ("FROM busybox\n", "--cgroup-parent x", "build option cgroup-parent is not supported"),
         ("FROM busybox\n", "-f none", "none"),
         ("FROM busybox\n", "--check", "--check is not supported"),
         ("FROM busybox\n", "--provenance=true", "Attestations are not supported"),
-        (
-            "FROM busybox\n",
-            "--cache-to type=local,dest=x",
-            "a cache of type local is not supported",
-        ),
+        ("FROM busybox\n", "--cache-to type=local,dest=x", "cache type local is not supported"),
     ] {
         docker.write(&[("app/Dockerfile", dockerfile)]);
         let output = docker.run(&format!("docker build {flags} -t app app 2>&1 || true")).ok();

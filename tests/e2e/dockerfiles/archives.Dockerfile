@@ -6,5 +6,5 @@ ADD archives/plain.tar archives/text.gz /all/
 ADD archives/plain.tar /other
 ADD archives/plain.tar /link
 COPY archives/plain.tar /copied/
-ADD archives /folder
+ADD archives /subdir
 ADD one.txt /one

@@ -31,11 +31,11 @@ echo 'deep' > deep/a/b/c/file
 long=$(printf 'long%.0s' $(seq 1 50))
 mkdir -p "deep/$long" && echo 'long' > "deep/$long/$long"
 
-mkdir -p links/folder && echo 'in folder' > links/folder/file
+mkdir -p links/subdir && echo 'in subdir' > links/subdir/file
 ln -s ../one.txt links/relative
 ln -s /etc/passwd links/absolute
 ln -s nowhere links/broken
-ln -s folder links/to-folder
+ln -s subdir links/to-subdir
 echo 'hard' > links/hard-1 && ln links/hard-1 links/hard-2
 
 mkdir -p modes/open modes/group

@@ -1,9 +1,9 @@
 FROM busybox
 COPY links /links
 COPY links/relative /file
-COPY links/to-folder /folder
-COPY links/to-folder/ /folder-2/
-COPY links/to-folder/file /file-2
+COPY links/to-subdir /subdir
+COPY links/to-subdir/ /subdir-2/
+COPY links/to-subdir/file /file-2
 RUN ln -s /real /link && mkdir /real && ln -s file /hard-to-link && ln /file /hard
 COPY one.txt /link/
 COPY two.txt /link/two

@@ -1,7 +1,7 @@
-# stated: Docker 20.10 does not support --parents, --exclude, --link or heredocs. Expected output follows the Dockerfile reference.
+# manual: Docker 20.10 does not support --parents, --exclude, --link or heredocs. Expected output follows the Dockerfile reference.
 FROM busybox AS files
 COPY --parents src/lib/*.py conf/./default.conf deep/a /parents/
-COPY --exclude=*.txt --exclude=css public one.txt links/folder /excluded/
+COPY --exclude=*.txt --exclude=css public one.txt links/subdir /excluded/
 COPY --parents --exclude=**/lib src /both/
 FROM busybox
 RUN mkdir /linked

@@ -4,7 +4,7 @@ USER app
 WORKDIR /made/by/app
 RUN echo $(id -u) $(id -g) > /tmp/id; echo "$HOME $PWD ${USER-none}" > /tmp/home; umask > /tmp/umask
 COPY one.txt .
-COPY one.txt new/folder/
+COPY one.txt new/subdir/
 USER app:staff
 RUN echo $(id -u) $(id -g) > /tmp/id-2
 USER 4321

@@ -13,7 +13,7 @@ fn events(remote: &RemoteUser) -> Vec<String> {
         let event: Value = serde_json::from_str(line).expect("each line should be a JSON event");
         let fields = ["User", "Action", "Object", "Node", "Outcome"];
         let line = fields.map(|field| event[field].as_str().expect("expected a string")).join("|");
-        (0..event["Times"].as_u64().expect("expected a count")).map(move |_| line.clone())
+        (0..event["Count"].as_u64().expect("expected a count")).map(move |_| line.clone())
     };
     output.lines().flat_map(expand).collect()
 }
@@ -63,7 +63,7 @@ fn audits_every_mutating_call_once() {
         "root@w1|join|node w1|w1|done",
         "admin|create_volume|volume v1|m1|done",
         "admin|remove_volume|volume v1|m1|done",
-        "admin|join_images|image list:1|m1|done",
+        "admin|create_manifest_list|image list:1|m1|done",
         "admin|tag_image|image copy:1 from busybox|m1|done",
         "admin|create_network|network overlay1|m1|done",
         &format!("admin|exec|container {task}|w1|done"),

@@ -59,45 +59,45 @@ def press(page, *names):
 def test_live_views(page, address):
     """Tests task rescheduling on the map, log streaming and the terminal."""
     page.goto(address)
-    blocks = page.locator(".map .node .t.running[data-slot^='talker.']")
+    blocks = page.locator(".map .node .task.running[data-slot^='logger.']")
     expect(blocks).to_have_count(3)
     check_accessibility(page)
     worker = page.locator(".node", has=page.get_by_role("link", name="w2", exact=True))
-    expect(worker.locator(".t.running")).to_have_count(1)
-    notify_harness("cut w2")
-    expect(worker.locator("strong.bad").first).to_contain_text("down")
+    expect(worker.locator(".task.running")).to_have_count(1)
+    notify_harness("partition-w2")
+    expect(worker.locator("strong.danger").first).to_contain_text("down")
     expect(blocks).to_have_count(3)
 
     page.get_by_role("link", name="Services").click()
     check_accessibility(page)
-    page.get_by_role("link", name="talker").first.click()
-    expect(page.locator(".log pre")).to_contain_text(XSS_PAYLOAD)
+    page.get_by_role("link", name="logger").first.click()
+    expect(page.locator(".log-panel pre")).to_contain_text(XSS_PAYLOAD)
     page.get_by_text("Settings").click()
     expect(page.locator("#settings pre")).to_contain_text(f'"note": "{XSS_PAYLOAD}"')
     check_accessibility(page)
     page.get_by_role("button", name="Scale…").click()
     page.get_by_label("Number of tasks").fill("2")
     page.get_by_role("button", name="Scale", exact=True).click()
-    expect(page.locator("#head")).to_contain_text("2/2")
+    expect(page.locator("#overview")).to_contain_text("2/2")
     page.locator("#tasks tbody tr", has_text="Running").get_by_role("link").first.click()
-    page.get_by_role("button", name="Open a shell").click()
+    page.get_by_role("button", name="Open shell").click()
     screen = page.locator(".screen .xterm-rows")
     expect(screen).to_be_visible()
     page.keyboard.type("echo $((6 * 7))\n")
     expect(screen).to_contain_text("42")
     check_accessibility(page)
     page.keyboard.type("exit\n")
-    expect(page.locator("#terminal")).to_contain_text("ended with 0")
+    expect(page.locator("#terminal")).to_contain_text("shell exited with code 0")
     for name in ("Events", "Usage"):
         page.get_by_role("link", name=name).click()
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
         check_accessibility(page)
 
 
-def show_plan(page, file):
+def preview_changes(page, file):
     page.get_by_role("textbox", name="Compose file").fill(file)
     page.get_by_role("textbox", name="Compose file").focus()
-    press(page, "Show the plan")
+    press(page, "Preview changes")
 
 
 def submit_deploy(page):
@@ -114,56 +114,56 @@ def test_deploy(page, address):
     output = page.locator("#plan")
     page.get_by_label("Name").fill("shop")
     file = "services:\n  web:\n    image: busybox\n    command: sleep 1000\n    stop_grace_period: 1s\n    replicas: 2\n"
-    show_plan(page, file)
+    preview_changes(page, file)
     expect(output).to_contain_text("line 6: services.web.replicas")
     selection_js = "document.activeElement.value.slice(document.activeElement.selectionStart, document.activeElement.selectionEnd)"
     assert page.evaluate(selection_js) == "    replicas: 2"
     check_accessibility(page)
     file = file.replace("replicas: 2", "deploy: {replicas: 2}")
-    show_plan(page, file)
+    preview_changes(page, file)
     expect(output).to_contain_text("shop_web.2")
     submit_deploy(page)
     expect(output).to_contain_text("Creating service shop_web")
-    show_plan(page, file.replace("replicas: 2", "replicas: 3"))
+    preview_changes(page, file.replace("replicas: 2", "replicas: 3"))
     expect(output).to_contain_text("shop_web.3")
     submit_deploy(page)
     expect(output).to_contain_text("Updating service shop_web")
 
     press(page, "Services", "web")
-    head = page.locator("#head")
-    expect(head).to_contain_text("3/3")
+    overview = page.locator("#overview")
+    expect(overview).to_contain_text("3/3")
     press(page, "Roll back…", "Roll back")
-    expect(head).to_contain_text("2/2")
+    expect(overview).to_contain_text("2/2")
     task = page.get_by_role("link", name="shop_web.1").first
     previous_href = task.get_attribute("href")
     press(page, "Restart…", "Restart")
     expect(task).not_to_have_attribute("href", previous_href)
-    expect(head).to_contain_text("2/2")
+    expect(overview).to_contain_text("2/2")
 
     press(page, "Map", "w1", "Drain…", "Drain")
-    expect(head).to_contain_text("drained")
+    expect(overview).to_contain_text("drained")
     press(page, "Map")
     manager = page.locator(".node", has=page.get_by_role("link", name="m1", exact=True))
-    expect(manager.locator(".t.running")).to_have_count(2)
+    expect(manager.locator(".task.running")).to_have_count(2)
 
 
 def test_failover(page, address):
     """Tests that updates continue after leader failover and that the page reports stale data after quorum loss."""
     page.goto(address)
-    expect(page.locator("#fresh")).to_be_visible()
-    notify_harness("end the leader")
+    expect(page.locator("#live-indicator")).to_be_visible()
+    notify_harness("kill-leader")
     expect(page.get_by_role("link", name="late").first).to_be_visible()
-    expect(page.locator("#fresh")).to_be_visible()
-    notify_harness("end another manager")
-    expect(page.locator("#old")).to_have_text(re.compile(r"This data is \d+ s old"))
-    notify_harness("start it again")
-    expect(page.locator("#old")).to_be_hidden()
+    expect(page.locator("#live-indicator")).to_be_visible()
+    notify_harness("kill-follower")
+    expect(page.locator("#stale-banner")).to_have_text(re.compile(r"This data is \d+ s old"))
+    notify_harness("start-follower")
+    expect(page.locator("#stale-banner")).to_be_hidden()
 
 
 def log_in(page, address, file):
     page.goto(address)
     check_accessibility(page)
-    page.get_by_label("File of the client").set_input_files(file)
+    page.get_by_label("Client context file").set_input_files(file)
     page.get_by_role("button", name="Log in").click()
     expect(page.locator(".node").first).to_contain_text("m1")
 
@@ -172,14 +172,14 @@ def test_login(page, address, file):
     """Tests login with a client file, logout, role enforcement and revocation."""
     log_in(page, address, file)
     page.get_by_role("button", name="Log out").click()
-    expect(page.get_by_label("File of the client")).to_be_visible()
+    expect(page.get_by_label("Client context file")).to_be_visible()
     log_in(page, address, file)
     page.locator(".node a").first.click()
     page.get_by_role("button", name="Drain…").click()
     page.get_by_role("button", name="Drain", exact=True).click()
-    expect(page.locator("#said")).to_contain_text("role viewer")
-    notify_harness("revoke guest")
-    expect(page.get_by_label("File of the client")).to_be_visible()
+    expect(page.locator("#toast")).to_contain_text("role viewer")
+    notify_harness("revoke-client")
+    expect(page.get_by_label("Client context file")).to_be_visible()
 
 
 def benchmark(page, address, file):
@@ -206,7 +206,7 @@ def benchmark(page, address, file):
     request = f"GET /live?{query} HTTP/1.1\r\nHost: {host}:{port}\r\nCookie: {cookie}\r\n\r\n"
     for _ in range(CONCURRENT_STREAMS):
         threading.Thread(target=consume_stream, args=(host, int(port), request), daemon=True).start()
-    notify_harness("look")
+    notify_harness("streams-open")
     sys.stdin.read()
 
 
@@ -222,11 +222,11 @@ def consume_stream(host, port, request):
 
 
 SCENARIOS = {
-    "use": test_live_views,
+    "live-views": test_live_views,
     "deploy": test_deploy,
-    "stay": test_failover,
-    "log in": test_login,
-    "measure": benchmark,
+    "failover": test_failover,
+    "login": test_login,
+    "benchmark": benchmark,
 }
 
 

@@ -26,7 +26,7 @@ pub fn shape(value: &Value) -> Value {
 /// Replaces a key that is an ID with its format.
 fn normalize_key(key: &str) -> String {
     match string_format(key) {
-        format @ ("id" | "long id" | "digest") => format.to_owned(),
+        format @ ("id" | "full id" | "digest") => format.to_owned(),
         _ => key.to_owned(),
     }
 }
@@ -41,9 +41,9 @@ fn string_format(text: &str) -> &'static str {
         .and_then(|(ip, length)| Some((ip.parse::<IpAddr>().ok()?, length.parse::<u8>().ok()?)));
     match text {
         "" => "empty",
-        _ if text.starts_with("0001-01-01T") => "no time",
+        _ if text.starts_with("0001-01-01T") => "zero time",
         _ if is_time => "time",
-        _ if is_hex(text) => "long id",
+        _ if is_hex(text) => "full id",
         _ if text.strip_prefix("sha256:").is_some_and(is_hex) => "digest",
         _ if text.len() == 25 && text.bytes().all(is_id) => "id",
         _ if text.parse::<IpAddr>().is_ok() => "address",
@@ -98,7 +98,7 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
                 }
             }
             let extra = actual.keys().filter(|key| !reference.contains_key(*key));
-            diffs.extend(extra.map(|key| format!("{path}.{key}: not there")));
+            diffs.extend(extra.map(|key| format!("{path}.{key}: unexpected")));
         }
         (Value::Array(reference), Value::Array(actual)) => {
             // An empty array has no element shape to compare.
@@ -143,7 +143,7 @@ mod tests {
             {"At": "0001-01-01T00:00:00Z", "Ip": "", "Labels": {"a": "b"}, "N": 1},
         ]);
         let expected = json!([
-            {"At": "no time|time", "Ip": "empty|subnet", "Labels": {"a": "text"}, "Id": "id",
+            {"At": "time|zero time", "Ip": "empty|subnet", "Labels": {"a": "text"}, "Id": "id",
              "N": "number"}
         ]);
         assert_eq!(shape(&value), expected);
@@ -157,7 +157,7 @@ mod tests {
         let expected = [
             ".A[].B: address instead of subnet",
             ".A[].C: missing",
-            ".A[].F: not there",
+            ".A[].F: unexpected",
             ".D: object instead of null",
         ];
         assert_eq!(diffs, expected);

@@ -8,8 +8,7 @@ use crate::workspace::cargo;
 use crate::{setup, workspace};
 
 const MIB: u32 = 1024;
-const TEST: &str =
-    "encryption::what_is_sent_arrives_byte_for_byte_over_a_wire_that_loses_and_reorders";
+const TEST: &str = "encryption::transfer_is_intact_over_lossy_reordering_link";
 
 /// Runs the test (default: 1 GiB).
 pub fn run(args: &[String]) -> Result<()> {

@@ -18,6 +18,7 @@ mod sleeps;
 mod third_party;
 mod threat_model;
 mod unsafety;
+mod vocabulary;
 
 use super::source::Source;
 use super::tree::Tree;
@@ -50,6 +51,7 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     for file in &tree.files {
         violations.extend(markers::check(file));
         violations.extend(paths::check(file));
+        violations.extend(vocabulary::check(file));
     }
     violations.extend(cycles::check(&tree.sources));
     violations.extend(imports::check(packages));

@@ -43,9 +43,8 @@ impl Drain {
         if timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await.is_ok() {
             sleep(IN_FLIGHT_GRACE).await;
         } else {
-            let waited = DRAIN_TIMEOUT;
             tracing::warn!(
-                task = %task.id, ?waited,
+                task = %task.id, timeout = ?DRAIN_TIMEOUT,
                 "timed out waiting for all nodes to drain the task; stopping it"
             );
         }

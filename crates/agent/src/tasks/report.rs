@@ -221,17 +221,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn truncates_long_messages_in_stored_records() {
-        let dir = tempfile::tempdir().unwrap();
-        let status = TaskStatus { err: "x".repeat(6 << 20), ..status(TaskState::Rejected) };
-        let task = Task { id: "t1".into(), status: Some(status), ..Task::default() };
-        std::fs::write(dir.path().join("t1.task"), task.encode_to_vec()).unwrap();
-        let loaded = TaskStore::open(dir.path()).unwrap().tasks().unwrap();
-        assert_eq!(loaded[0].state(), TaskState::Rejected);
-        assert!(loaded[0].encoded_len() < 4096);
-    }
-
-    #[tokio::test]
     async fn batch_respects_message_size_limit() {
         let dir = tempfile::tempdir().unwrap();
         let reports = StatusQueue::new(TaskStore::open(dir.path()).unwrap());

@@ -98,7 +98,7 @@ impl TaskStore {
                     );
                     // The record may still be intact after other I/O errors.
                     if error.kind() == io::ErrorKind::InvalidData {
-                        swarm_disk::rename(&path, &path.with_extension("damaged"))?;
+                        swarm_disk::rename(&path, &path.with_extension("corrupt"))?;
                     }
                 }
             }
@@ -206,7 +206,7 @@ fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bo
 
 /// Reads a task record. The file name must match the task ID.
 fn read(path: &Path) -> io::Result<Task> {
-    let mut task = Task::decode(fs::read(path)?.as_slice())?;
+    let task = Task::decode(fs::read(path)?.as_slice())?;
     let name_matches = path.file_stem().is_some_and(|name| name == task.id.as_str());
     // A truncated record may still decode without its trailing fields.
     if !name_matches || task.status.is_none() {
@@ -215,8 +215,6 @@ fn read(path: &Path) -> io::Result<Task> {
             "record is truncated or belongs to another task",
         ));
     }
-    // Earlier daemon versions did not truncate status messages.
-    task.status.iter_mut().for_each(TaskStatus::truncate_messages);
     Ok(task)
 }
 
@@ -277,7 +275,7 @@ mod tests {
         fs::write(path("t3.task"), "").unwrap();
         fs::remove_file(path("t4.task")).unwrap();
         assert_eq!(ids(&store), ["t1"]);
-        assert!(path("t2.damaged").exists() && path("t3.damaged").exists());
+        assert!(path("t2.corrupt").exists() && path("t3.corrupt").exists());
     }
 
     #[test]
@@ -300,8 +298,8 @@ mod tests {
             let loaded = ids(&TaskStore::open(&copy).unwrap());
             assert!(loaded.contains(&"t1".to_owned()), "{copy:?}");
             let names = fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path());
-            let damaged = names.filter(|path| path.extension().is_some_and(|e| e == "damaged"));
-            assert_eq!(damaged.count(), 0, "{copy:?}");
+            let corrupt = names.filter(|path| path.extension().is_some_and(|e| e == "corrupt"));
+            assert_eq!(corrupt.count(), 0, "{copy:?}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Parser for the `RUN_DURATION --mount` option.
+//! Parser for the `RUN --mount` option.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {

@@ -235,7 +235,7 @@ fn parses_security_options_and_loads_seccomp_profile() {
     assert!(privileges.no_new_privileges);
     assert!(privileges.seccomp.unwrap().profile.contains("SCMP_ACT_ALLOW"));
     assert_eq!(container("security_opt: [seccomp:builtin]").privileges, None);
-    assert!(errors("security_opt: [systempaths=x]").ends_with("systempaths is not built"));
+    assert!(errors("security_opt: [systempaths=x]").ends_with("systempaths is not supported"));
 }
 
 #[test]

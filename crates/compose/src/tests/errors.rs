@@ -30,8 +30,8 @@ fn rejects_wrong_value_types_with_position() {
         ),
         (
             "healthcheck: {interval: 5}",
-            "4:29: services.web.healthcheck.interval: invalid duration \"5\": want a number with \
-             a unit (ns, us, ms, s, m, h), such as 1m30s",
+            "4:29: services.web.healthcheck.interval: invalid duration \"5\": expected a number \
+             with a unit (ns, us, ms, s, m, h), such as 1m30s",
         ),
         (
             "deploy: {mode: replicated-job, update_config: {delay: 1s}}",
@@ -50,7 +50,7 @@ fn rejects_wrong_value_types_with_position() {
         (
             "deploy: {resources: {limits: {cpus: many}}}",
             "4:41: services.web.deploy.resources.limits.cpus: invalid number of cpus \"many\": \
-             want a number such as 0.5, with at most 9 decimals",
+             expected a number such as 0.5, with at most 9 decimals",
         ),
         (
             "deploy: {placement: {constraints: [node.role]}}",
@@ -87,10 +87,10 @@ fn rejects_invalid_values_with_position() {
         ("command: \"a 'b\"", "4:14: services.web.command: \"a 'b\": unterminated quote"),
         (
             "hostname: \"{{.Nope}}\"",
-            "4:15: services.web.hostname: unknown placeholder {{.Nope}}: want .Service.ID, \
+            "4:15: services.web.hostname: unknown placeholder {{.Nope}}: expected .Service.ID, \
              .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Node.Platform.OS, \
-             .Node.Platform.Architecture, .Task.ID, .Task.Name or .Task.Slot; if another program \
-             is to read it, write {{\"{{.Nope}}\"}}",
+             .Node.Platform.Architecture, .Task.ID, .Task.Name or .Task.Slot; to keep it as \
+             literal text, write {{\"{{.Nope}}\"}}",
         ),
         ("dns: here", "4:10: services.web.dns: invalid address \"here\""),
         (
@@ -121,13 +121,13 @@ fn reports_invalid_ports() {
     for (lines, expected) in [
         (
             "ports: [\"localhost:80:80\"]",
-            "4:13: services.web.ports: invalid host address \"localhost\": want an IP address, \
-             such as 127.0.0.1",
+            "4:13: services.web.ports: invalid host address \"localhost\": expected an IP \
+             address, such as 127.0.0.1",
         ),
         (
             "ports: [{target: 80, host_ip: here}]",
-            "4:13: services.web.ports: invalid host address \"here\": want an IP address, \
-             such as 127.0.0.1",
+            "4:13: services.web.ports: invalid host address \"here\": expected an IP \
+             address, such as 127.0.0.1",
         ),
         ("ports: [{published: 80}]", "4:13: services.web.ports: target is required"),
         (
@@ -136,8 +136,8 @@ fn reports_invalid_ports() {
         ),
         (
             "ports: [\"80-82:90-91\"]",
-            "4:13: services.web.ports: invalid port ranges \"80-82:90-91\": both must be of one \
-             length, or the target one port",
+            "4:13: services.web.ports: invalid port ranges \"80-82:90-91\": the ranges must have \
+             the same length, or the target must be a single port",
         ),
         (
             "ports: [80]\ndeploy: {endpoint_mode: dnsrr}",
@@ -173,11 +173,11 @@ fn reports_invalid_mounts() {
         ),
         (
             "volumes: ['/s:/d:shared']",
-            "bind-propagation=shared is not supported: want [r]private or [r]slave",
+            "bind-propagation=shared is not supported: expected [r]private or [r]slave",
         ),
         (
             "volumes: [{type: image, source: i, target: /d}]",
-            "mount type 'image' is not supported: want volume, bind or tmpfs",
+            "mount type 'image' is not supported: expected volume, bind or tmpfs",
         ),
         ("volumes: [{source: data, target: /d}]", "type is required: volume, bind or tmpfs"),
         ("volumes: [{type: bind, target: /d}]", "source is required for a bind mount"),

@@ -140,8 +140,7 @@ fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) ->
 
 fn to_json(report: &DiagnoseResponse) -> Value {
     let findings = |findings: &[Finding]| -> Vec<Value> {
-        let entry =
-            |f: &Finding| json!({"Subject": f.subject, "Problem": f.problem, "Remedy": f.remedy});
+        let entry = |f: &Finding| json!({"Subject": f.subject, "Problem": f.problem, "Remediation": f.remedy});
         findings.iter().map(entry).collect()
     };
     let node = |node: &NodeDiagnosis| {
@@ -149,7 +148,7 @@ fn to_json(report: &DiagnoseResponse) -> Value {
             "ID": node.node_id,
             "Hostname": node.hostname,
             "Findings": findings(&node.findings),
-            "Tried": node.checks,
+            "Checks": node.checks,
             "Repairs": node.repairs,
         })
     };
@@ -157,7 +156,7 @@ fn to_json(report: &DiagnoseResponse) -> Value {
         "Healthy": is_healthy(report),
         "Nodes": report.nodes.iter().map(node).collect::<Vec<_>>(),
         "Findings": findings(&report.findings),
-        "Unchecked": report.skipped_checks,
+        "SkippedChecks": report.skipped_checks,
     })
 }
 

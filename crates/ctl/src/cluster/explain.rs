@@ -17,7 +17,7 @@ use swarm_docker_types::task::state;
 const COLUMNS: &[Column] = &[
     ("NODE", "_Node"),
     ("TASKS", "Tasks"),
-    ("SERVICE TASKS", "TasksOfService"),
+    ("SERVICE TASKS", "ServiceTasks"),
     ("VERDICT", "Verdict"),
 ];
 
@@ -94,9 +94,9 @@ fn row(node: &NodeFit, current_node: &str, is_global: bool) -> Value {
         "Node": name,
         "_Node": if node.node_id == current_node { format!("{name} *") } else { name.clone() },
         "Tasks": node.total_tasks,
-        "TasksOfService": node.service_tasks,
-        "Choice": node.rank,
-        "Obstacles": node.failed_filters,
+        "ServiceTasks": node.service_tasks,
+        "Rank": node.rank,
+        "FailedFilters": node.failed_filters,
         "Verdict": capitalize(&verdict(node, is_global)),
     })
 }

@@ -73,8 +73,7 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     auto_rebalance: Option<bool>,
-    /// User namespace mode for containers without --userns ("host", "private", "auto") (default: auto in new clusters,
-    /// host in older clusters)
+    /// User namespace mode for containers without --userns ("host", "private", "auto") (default: auto)
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     default_userns: Option<Userns>,
     /// API access for containers that mount /var/run/docker.sock without --docker-socket ("full", "read-only", "off")

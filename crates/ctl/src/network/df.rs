@@ -74,9 +74,9 @@ fn row(usage: &NetworkUsage) -> Value {
         "Tasks": usage.tasks,
         "Reserved": usage.reserved,
         "Free": usage.free,
-        "Grows": usage.auto_expand,
-        "MoreTasks": usage.additional_tasks,
-        "MoreNodes": usage.additional_nodes,
+        "AutoExpand": usage.auto_expand,
+        "AdditionalTasks": usage.additional_tasks,
+        "AdditionalNodes": usage.additional_nodes,
     })
 }
 

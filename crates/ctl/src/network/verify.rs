@@ -22,10 +22,10 @@ const COLUMNS: &[Column] = &[
     ("NETWORK", "Network"),
     ("FROM", "From"),
     ("TO", "To"),
-    ("CANARY", "Canary"),
-    ("ON THE WIRE", "Wire"),
-    ("FORGED FRAME", "Forged"),
-    ("LARGEST PACKET", "Packet"),
+    ("CANARY", "Probe"),
+    ("ON THE WIRE", "Payload"),
+    ("FORGED FRAME", "SpoofedFrame"),
+    ("LARGEST PACKET", "PathMTU"),
 ];
 
 /// Options for `network verify`.
@@ -141,10 +141,10 @@ fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &
         "Network": name,
         "From": from,
         "To": to,
-        "Canary": canary,
-        "Wire": wire,
-        "Forged": if path.accepts_spoofed { "accepted" } else { "rejected" },
-        "Packet": packet,
+        "Probe": canary,
+        "Payload": wire,
+        "SpoofedFrame": if path.accepts_spoofed { "accepted" } else { "rejected" },
+        "PathMTU": packet,
     })
 }
 
@@ -189,8 +189,11 @@ mod tests {
         assert_eq!(faults(false, &probe, &path), ["frames from outside the network are accepted"]);
         assert_eq!(faults(true, &probe, &path).len(), 2);
         let actual = row("app", ("a", "b"), &probe, &path);
-        assert_eq!(actual["Canary"], "arrived in 0.4 ms");
-        assert_eq!((&actual["Wire"], &actual["Forged"]), (&json!("readable"), &json!("accepted")));
+        assert_eq!(actual["Probe"], "arrived in 0.4 ms");
+        assert_eq!(
+            (&actual["Payload"], &actual["SpoofedFrame"]),
+            (&json!("readable"), &json!("accepted"))
+        );
     }
 
     #[test]
@@ -203,7 +206,7 @@ mod tests {
             message.contains("larger than 1280 bytes") && message.ends_with("--opt mtu=1280"),
             "{message}"
         );
-        assert_eq!(row("app", ("a", "b"), &probe, &path)["Packet"], "1280 of 1390");
+        assert_eq!(row("app", ("a", "b"), &probe, &path)["PathMTU"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
         assert_eq!(faults(true, &probe, &path), ["no packets are delivered"]);
     }

@@ -125,11 +125,11 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
         "Self": is_self,
         "Hostname": node.hostname(),
         "_Hostname": format!("{}{conflict_suffix}", node.hostname()),
-        "HostnameTaken": status.hostname_conflict,
+        "HostnameConflict": status.hostname_conflict,
         "Status": state,
         "_Status": annotated_state,
         "ClockSkew": skew,
-        "DiskLeft": disk,
+        "DiskAvailable": disk,
         "Availability": capitalize(availability(spec.availability())),
         "ManagerStatus": manager_status(node),
         "TLSStatus": tls_status(node, root_digest),
@@ -197,7 +197,7 @@ mod tests {
         let row = row(&Node { status, ..Node::default() }, "", "");
         assert_eq!(row["_Status"], "Ready (120 MB left on /var/lib/swarmd)");
         assert_eq!(
-            (&row["Status"], &row["DiskLeft"]),
+            (&row["Status"], &row["DiskAvailable"]),
             (&json!("Ready"), &json!("120 MB left on /var/lib/swarmd"))
         );
     }

@@ -23,10 +23,10 @@ const COLUMNS: &[Column] = &[
 const HISTORY_COLUMNS: &[Column] = &[
     ("HOSTNAME", "Hostname"),
     ("CPU %", "CPUPerc"),
-    ("MEAN / MAX", "CPUSpan"),
-    ("TREND", "CPUCourse"),
+    ("MEAN / MAX", "CPUMeanMax"),
+    ("TREND", "CPUTrend"),
     ("MEM USAGE", "MemUsage"),
-    ("MEAN / MAX", "MemSpan"),
+    ("MEAN / MAX", "MemMeanMax"),
     ("DISK", "Disk"),
     ("NET I/O", "NetIO"),
 ];

@@ -25,10 +25,10 @@ const HISTORY_COLUMNS: &[Column] = &[
     ("NAME", "Name"),
     ("REPLICAS", "Replicas"),
     ("CPU %", "CPUPerc"),
-    ("MEAN / MAX", "CPUSpan"),
-    ("TREND", "CPUCourse"),
+    ("MEAN / MAX", "CPUMeanMax"),
+    ("TREND", "CPUTrend"),
     ("MEM USAGE", "MemUsage"),
-    ("MEAN / MAX", "MemSpan"),
+    ("MEAN / MAX", "MemMeanMax"),
     ("NET I/O", "NetIO"),
 ];
 

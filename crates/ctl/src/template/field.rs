@@ -40,7 +40,7 @@ const NIL_FIELDS: &str = "\
     TotalCompletions UpdateConfig UpdateStatus UsageData VolumeOptions Window";
 const STRING_FIELDS: &str = "\
     Addr Architecture Author Comment CompletedAt Condition Consistency ContainerID CreatedAt \
-    Dir DockerVersion Domainname EndedAt Err Error FailureAction From HostIP Hostname \
+    Dir DockerVersion Domainname Err Error FailureAction FinishedAt From HostIP Hostname \
     Isolation LBPolicy MacAddress Message Mode Name NodeID OS Order Parent Propagation Proxy \
     Runtime Scope ServiceID Source StartedAt State StopSignal Target Timezone UpdatedAt User \
     Userns Variant";
@@ -49,12 +49,12 @@ const NUMBER_FIELDS: &str = "\
     MaxReplicas MemoryBytes Monitor NanoCPUs OomScoreAdj PID Parallelism Pids Priority \
     PublishedPort Retries Slot StartInterval StartPeriod StopTimeout Timeout";
 const BOOL_FIELDS: &str = "\
-    Attachable ConfigOnly EnableIPv6 IPv6Enabled Ingress Internal Leader LeftOut NoCopy \
-    OpenStdin ReadOnly Singleton TTY";
+    Attachable ConfigOnly EnableIPv6 IPv6Enabled Ingress Internal Leader NoCopy \
+    OpenStdin ReadOnly Singleton Skipped TTY";
 const LIST_FIELDS: &str = "\
     Addresses Aliases Args CapabilityAdd CapabilityDrop Command Configs Constraints DependsOn \
     Env GenericResources Groups Hosts Links Mounts Nameservers NetworksAttachments OnBuild \
-    Platforms Plugins Ports Preferences RepoDigests RepoTags Runs ScaleSteps Search Secrets \
+    Platforms Plugins Ports Preferences RepoDigests RepoTags Runs ScaleEvents Search Secrets \
     Shell Test Ulimits VirtualIPs";
 
 /// Resolves a field path. The first argument is the object, and the rest are field names.

@@ -163,7 +163,7 @@ fn truncate(args: &[Value]) -> Result<Value> {
     Ok(string_value(input[..input.floor_char_boundary(length)].to_owned()))
 }
 
-/// `pad TEXT TIME_PREFIX AFTER`: adds the specified number of spaces. An empty string is not padded.
+/// `pad TEXT BEFORE AFTER`: adds the specified number of spaces. An empty string is not padded.
 fn pad(args: &[Value]) -> Result<Value> {
     let [Value::String(input), Value::Int(before), Value::Int(after)] = args else {
         return Err(exec_error(
@@ -201,7 +201,7 @@ fn title(input: &str) -> String {
     out
 }
 
-/// `index ARCHITECTURE KEY...` or `index LIST NEXT_ID...`. A missing key in a string map, such as labels, yields an
+/// `index MAP KEY...` or `index LIST NUMBER...`. A missing key in a string map, such as labels, yields an
 /// empty string.
 fn index(args: &[Value]) -> Result<Value> {
     let [object, keys @ ..] = args else {

@@ -76,7 +76,7 @@ fn volume(name: &str, read_only: bool, nocopy: bool) -> MountKind {
     MountKind::Volume { name: name.to_owned(), read_only, nocopy, labels: none(), options: none() }
 }
 
-/// Parses `[SOURCE:]TARGET[:OVERLAY_OPTIONS]`. A source that starts with a slash is a host path; any other source is a
+/// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a slash is a host path; any other source is a
 /// volume name.
 fn parse_bind(text: &str) -> Result<Mount> {
     let invalid =

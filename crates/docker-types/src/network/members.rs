@@ -29,7 +29,7 @@ pub fn verbose(network: &Network, members: &Members<'_>) -> Value {
         fields.insert("Peers".into(), peers(network, members.nodes));
         if network.driver() == Driver::Overlay {
             fields.insert("MTU".into(), mtu(network, members.nodes));
-            fields.insert("Ways".into(), paths(network, members));
+            fields.insert("Paths".into(), paths(network, members));
         }
         fields.insert("Services".into(), services(network, members));
     }
@@ -75,11 +75,11 @@ fn paths(network: &Network, members: &Members<'_>) -> Value {
             let mut doc = ObjectBuilder::default()
                 .set("From", host(&diagnosis.node_id))
                 .set("To", host(&path.node_id))
-                .set("TriedAt", rfc3339(probe_result.probed_at.as_ref()))
-                .set("CanaryArrived", arrived)
-                .set("ReadableOnTheWire", probe_result.plaintext_packets > 0)
-                .set("ForgedFrameAccepted", path.accepts_spoofed)
-                .set("LargestPacket", path.path_mtu);
+                .set("ProbedAt", rfc3339(probe_result.probed_at.as_ref()))
+                .set("Reachable", arrived)
+                .set("PlaintextDetected", probe_result.plaintext_packets > 0)
+                .set("SpoofedFrameAccepted", path.accepts_spoofed)
+                .set("PathMTU", path.path_mtu);
             if let Some(tunnel) = &path.tunnel {
                 doc = doc.set("Tunnel", self::tunnel(tunnel));
             }
@@ -110,17 +110,17 @@ fn mtu(network: &Network, nodes: &[Node]) -> Value {
         let mtu = node.description.as_ref()?.data_path_mtu;
         (mtu > 0).then(|| (mtu, node.hostname()))
     });
-    let doc = ObjectBuilder::default().opt("Asked", requested.map_or("", String::as_str));
+    let doc = ObjectBuilder::default().opt("Requested", requested.map_or("", String::as_str));
     let Some((underlay, host)) = underlays.min() else { return doc.build() };
     let (encapsulation, overhead) = network.spec.clone().unwrap_or_default().encapsulation();
     let max_mtu = underlay.saturating_sub(overhead);
     let container = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
     doc.set("Underlay", underlay)
-        .set("NarrowestNode", host)
+        .set("LimitingNode", host)
         .set("Overhead", overhead)
         .set("Container", container)
         .set(
-            "Arithmetic",
+            "Calculation",
             format!(
                 "underlay {underlay} ({host}) - {encapsulation} {overhead} = {max_mtu} -> overlay \
                  {container}"

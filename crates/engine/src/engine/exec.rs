@@ -15,7 +15,7 @@ use tokio::process::Child;
 use tokio::sync::OwnedMutexGuard;
 
 use super::Engine;
-use super::client::{CallError, Response, ShimCall, send_request, with_timeout};
+use super::client::{CallError, Response, ShimCall, with_timeout};
 use super::exec_sync::reject_nul_bytes;
 use super::lifecycle::call_error;
 use crate::log::LogStream;
@@ -102,13 +102,6 @@ impl Engine {
         streams: Streams,
     ) -> Result<(Session, SessionInput), EngineError> {
         reject_nul_bytes(id, &command)?;
-        if command.privileged {
-            let entry = self.running_entry(id)?;
-            let state = send_request(&self.run_dir(&entry.id), &Request::State).await;
-            if matches!(state, Ok(Response::State(state)) if !state.privileges) {
-                return Err(EngineError::OutdatedShim { container: entry.name() });
-            }
-        }
         self.start_session(id, Request::Open { command, streams }, streams.terminal.is_some()).await
     }
 
@@ -137,20 +130,7 @@ impl Engine {
             call.next().await?;
             Ok(call)
         };
-        let mut call = match with_timeout(handshake).await {
-            Ok(call) => call,
-            Err(error @ CallError::Rejected(_)) => {
-                let state = send_request(&run_dir, &Request::State).await;
-                let error = match state {
-                    Ok(Response::State(state)) if !state.opens => {
-                        EngineError::OutdatedShim { container: entry.name() }
-                    }
-                    _ => call_error(&entry, error),
-                };
-                return Err(error);
-            }
-            Err(error) => return Err(call_error(&entry, error)),
-        };
+        let mut call = with_timeout(handshake).await.map_err(|error| call_error(&entry, error))?;
         let fds = std::mem::take(&mut call.descriptors);
         Session::new(entry.name(), Process::Shim(call), fds, has_terminal)
     }

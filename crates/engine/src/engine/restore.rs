@@ -12,7 +12,7 @@ use super::events::{ContainerAction, ContainerEvent, emit};
 use super::{Engine, Entry, blocking};
 use crate::plan::file;
 use crate::shim::write_exit;
-use crate::spec::{MountKind, Owner};
+use crate::spec::Owner;
 use crate::state::{Record, now};
 use crate::wire::Request;
 use crate::{EngineError, ExitStatus, Phase, cgroup, removal};
@@ -90,12 +90,7 @@ impl Engine {
 
     async fn restore_container(&self, record: Record) {
         let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
-        // Records written by earlier versions list volume names only in the spec.
-        let named = record.spec.mounts.iter().filter_map(|mount| match &mount.kind {
-            MountKind::Volume { name, .. } if !name.is_empty() => Some(name),
-            _ => None,
-        });
-        for name in named.chain(&record.anonymous_volumes).chain(record.volumes()) {
+        for name in record.volumes() {
             self.inner.volumes.acquire(name, &record.id);
         }
         let state = match retry_transient(|| send_request(&run_dir, &Request::State)).await {

@@ -29,10 +29,8 @@ pub(super) struct Record {
     /// Config digest.
     pub id: String,
     /// Tags in familiar `name:tag` form. Each tag belongs to at most one image.
-    #[serde(default)]
     pub tags: BTreeSet<String>,
     /// Familiar `name@digest` references used to pull the image. The digest may identify an index.
-    #[serde(default)]
     pub digests: BTreeSet<String>,
     /// Repositories in which the image had a tag that has since moved to another image. Services can still be pinned to
     /// this image.
@@ -190,7 +188,7 @@ impl Catalog {
 }
 
 fn quarantine(path: &Path, error: &ImageError) -> Result<Records> {
-    let quarantine_path = path.with_extension("damaged");
+    let quarantine_path = path.with_extension("corrupt");
     tracing::warn!(%error, "quarantined corrupt image catalog {}", path.display());
     swarm_disk::rename(path, &quarantine_path).context(|| format!("rename {}", path.display()))?;
     Ok(Records::default())

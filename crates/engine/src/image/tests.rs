@@ -75,7 +75,7 @@ async fn rejects_invalid_archives() {
     let error = store.load(Cursor::new(b"not an archive".repeat(100))).await.unwrap_err();
     assert!(error.to_string().starts_with("invalid image: image archive"), "{error}");
     let error = store.load(Cursor::new(layer("x"))).await.unwrap_err();
-    assert!(error.to_string().contains("imported, not loaded"), "{error}");
+    assert!(error.to_string().contains("use import instead of load"), "{error}");
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn rejects_too_many_names_before_reading_config() {
     let manifest = serde_json::json!([{ "Config": "config.json", "RepoTags": names }]);
     let archive = RawTar::default().file("manifest.json", manifest.to_string().as_bytes());
     let error = store.load(Cursor::new(archive.finish())).await.unwrap_err().to_string();
-    assert!(error.contains("the number of names in the archive"), "{error}");
+    assert!(error.contains("the number of tags in the archive"), "{error}");
 }
 
 #[tokio::test]

@@ -306,8 +306,6 @@ impl Server {
                     pid: self.container.init.as_raw(),
                     started_at: self.container.started_at,
                     dropped: self.log.dropped(),
-                    opens: true,
-                    privileges: true,
                 };
                 self.clients[index].send_state(&state);
             }

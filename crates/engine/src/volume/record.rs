@@ -10,7 +10,7 @@ use super::{DATA, Volume, check_name, device};
 
 const RECORD_FILE: &str = "volume.json";
 /// File name to which a corrupt record is moved.
-const CORRUPT_FILE: &str = "volume.damaged";
+const CORRUPT_FILE: &str = "volume.corrupt";
 
 /// Reads the record in a volume directory. Returns [`ErrorKind::InvalidData`] if it is corrupt.
 pub fn read(dir: &Path) -> io::Result<Volume> {

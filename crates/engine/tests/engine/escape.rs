@@ -200,7 +200,7 @@ async fn mount_errors_describe_conflict() {
     let sysctls = [("net.foo.bar".to_owned(), "1".to_owned())].into();
     let spec = ContainerSpec { sysctls, ..sh("true") };
     let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();
-    assert!(error.ends_with("there is no sysctl net.foo.bar on this node"), "{error}");
+    assert!(error.ends_with("sysctl net.foo.bar does not exist on this node"), "{error}");
     node.clear().await;
 }
 

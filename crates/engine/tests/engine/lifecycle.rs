@@ -17,8 +17,14 @@ async fn failed_exec_reports_reason_and_shell_exit_code() {
     for (arg, workdir, code, reason) in [
         ("true", "/nothere", 127, "working directory \"/nothere\" does not exist"),
         ("true", "tmp", 126, "working directory \"tmp\" must be an absolute path"),
-        ("-p", "/", 127, "executable file not found in $PATH: \"-p\": options go before the name"),
-        ("a\0b", "/", 126, "the command has a zero byte in it"),
+        (
+            "-p",
+            "/",
+            127,
+            "executable file not found in $PATH: \"-p\": options must precede the image or \
+             container name",
+        ),
+        ("a\0b", "/", 126, "command contains a NUL byte"),
     ] {
         let (cmd, workdir) = (vec![arg.to_owned()], Some(workdir.to_owned()));
         let spec = ExecSpec { cmd, workdir, ..Default::default() };
@@ -60,7 +66,7 @@ async fn kills_container_when_lease_expires() {
         node.engine.lease(&container.id, Duration::from_millis(millis)).await.unwrap();
     }
     let status = node.wait(&container).await;
-    assert_eq!((status.code, status.error.as_deref()), (137, Some("its lease ended")));
+    assert_eq!((status.code, status.error.as_deref()), (137, Some("lease expired")));
     assert!(renewed.elapsed() >= Duration::from_millis(1500));
     node.clear().await;
 }
@@ -256,7 +262,7 @@ async fn exec_in_frozen_container_does_not_block_shim() {
     let kill_result = signal.await;
     std::fs::write(&state, thawed).unwrap();
     let error = result.expect("exec timed out").unwrap_err().to_string();
-    assert!(error.ends_with("the command could not be started within 10 s"), "{error}");
+    assert!(error.ends_with("command did not start within 10 seconds"), "{error}");
     kill_result.expect("kill timed out").unwrap();
     assert_eq!(node.wait(&container).await.signal, Some(libc::SIGKILL));
     node.clear().await;

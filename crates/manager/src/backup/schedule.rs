@@ -166,7 +166,7 @@ fn write(
     fs::create_dir_all(dir)?;
     let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
     // Use a fixed temporary name so that the next attempt reuses any file left by a crash.
-    let temp_path = dir.join("newest");
+    let temp_path = dir.join("pending");
     swarm_disk::write_atomic_with(&temp_path, 0o600, |file| {
         let mut file = io::BufWriter::new(file);
         write_archive(view, metadata, key.bytes(), |chunk| file.write_all(chunk)).map_err(

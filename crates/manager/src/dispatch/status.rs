@@ -146,9 +146,6 @@ fn apply_update(
     let timestamp = if advances { Some(from_nanos(now)) } else { previous };
     if advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
-    } else if task.state() == TaskState::Running && task.running_since.is_none() {
-        // A manager running an older release recorded the running state without this field.
-        task.running_since = previous;
     }
     task.networks.retain(|attachment| !is_detached(attachment, &status));
     task.status = Some(TaskStatus { timestamp, ..status });

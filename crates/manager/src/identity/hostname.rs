@@ -60,7 +60,7 @@ pub(crate) fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreErro
     tx.update(next)
 }
 
-/// Returns the other nodes that own `hostname`. There is at most one, unless the nodes predate the uniqueness check.
+/// Returns the other nodes that own `hostname`. There is at most one.
 fn owners<'v>(view: &'v View, node_id: &str, hostname: &str) -> impl Iterator<Item = &'v Node> {
     view.all::<Node>().filter(move |other| {
         other.id != node_id
@@ -82,8 +82,7 @@ fn is_confusable(view: &View, node: &Node) -> bool {
     !hostname.is_empty() && (!is_valid || is_id || is_id_prefix)
 }
 
-/// Returns whether the node joined with `hostname`. Assumed true for nodes that joined under an older release, which did
-/// not record it.
+/// Returns whether the node joined with `hostname`. An empty join hostname matches any hostname.
 fn is_join_hostname(node: &Node, hostname: &str) -> bool {
     node.join_hostname.is_empty() || hostnames_match(&node.join_hostname, hostname)
 }

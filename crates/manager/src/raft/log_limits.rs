@@ -20,7 +20,7 @@ pub async fn run(replica: Replica) -> Result<(), String> {
     }
 }
 
-/// Zero values, as written by older managers, select the defaults.
+/// Zero values select the defaults.
 fn limits(spec: &ClusterSpec) -> LogLimits {
     let or_default = |value: u64, default: u64| if value == 0 { default } else { value };
     LogLimits {

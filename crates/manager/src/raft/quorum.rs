@@ -82,7 +82,7 @@ mod tests {
     fn rejects_removal_that_loses_quorum() {
         let one_dead = [member("a", true), member("b", true), member("c", false)];
         let err = check_removal(&one_dead, "b", &[]).unwrap_err().to_string();
-        let expected = "(3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, \
+        let expected = "(3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, \
                       reachable 1)";
         assert!(err.ends_with(expected), "{err}");
     }
@@ -94,7 +94,7 @@ mod tests {
         assert!(check_removal(&four, "b", &[]).is_ok());
         let err = check_removal(&four, "b", &["c".into(), "a worker".into()]).unwrap_err();
         let err = err.to_string();
-        assert!(err.contains("after this 2 managers, quorum 2, reachable 1"), "{err}");
+        assert!(err.contains("after removal: 2 managers, quorum 2, reachable 1"), "{err}");
         assert!(err.ends_with("; already being demoted: c)"), "{err}");
         let two = [member("a", true), member("b", true)];
         assert!(check_removal(&two, "a", &["b".into()]).is_err());

@@ -210,7 +210,7 @@ mod tests {
         let message = leave_error(&manager(removal(3, 1)));
         assert!(message.contains("leaves 2 managers out of 3"), "{message}");
         let counts =
-            "(3 managers, 2 reachable, quorum 2: after this 2 managers, quorum 2, reachable 1)";
+            "(3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1)";
         assert!(message.contains(counts), "{message}");
         assert!(leave_error(&manager(removal(1, 0))).contains("erases all current state"));
         let demoted = QuorumImpact { removal: removal(3, 1), is_role_changing: true };

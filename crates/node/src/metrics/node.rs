@@ -140,7 +140,7 @@ impl NodeMetrics {
     fn engine_metrics(&self) -> Vec<Metric> {
         let to_sample = |(label, count): (&&'static str, &u64)| ([*label], *count as f64);
         vec![
-            Metric::gauge("swarm_standalone", "Number of containers on the node by state.")
+            Metric::gauge("swarm_containers", "Number of containers on the node by state.")
                 .with_labels(["state"], self.containers.iter().map(to_sample)),
             Metric::counter(
                 "swarm_container_events_total",
@@ -167,7 +167,7 @@ impl NodeMetrics {
                 "Number of cluster networks that the node is attached to.",
             )
             .with_optional_value(stats.map(|networks| networks.count as f64)),
-            Metric::counter("swarm_dns_questions_total", "Total number of DNS queries from tasks.")
+            Metric::counter("swarm_dns_queries_total", "Total number of DNS queries from tasks.")
                 .with_optional_value(
                     stats.and_then(|networks| networks.dns_queries).map(|count| count as f64),
                 ),

@@ -90,8 +90,11 @@ impl MetricsServer {
     /// Serves requests until the future is dropped.
     pub async fn serve(self, exporter: Exporter) {
         let exporter = Arc::new(exporter);
-        let limit =
-            self.budgets.connection_limit("visitor", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+        let limit = self.budgets.connection_limit(
+            "anonymous-http",
+            MAX_CONNECTIONS,
+            MAX_CONNECTIONS_PER_ADDRESS,
+        );
         loop {
             let (tcp, remote) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
@@ -104,7 +107,7 @@ impl MetricsServer {
             let Some(permit) = limit.acquire(origin(remote.ip())) else { continue };
             let (exporter, auth) = (exporter.clone(), self.auth.clone());
             let tls = self.tls.borrow().clone();
-            let account = self.budgets.account(Caller::address(Tier::Visitor, remote.ip()));
+            let account = self.budgets.account(Caller::address(Tier::AnonymousHttp, remote.ip()));
             tokio::spawn(async move {
                 let is_busy = permit.activity.busy();
                 let connection =

@@ -70,7 +70,7 @@ fn read_state_dir(
         source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
     let data_keys = source.existing_data_keys()?.context("store encryption keys are missing")?;
-    let copy = TemporaryCopy(sibling_path(local.root(), "reading"));
+    let copy = TemporaryCopy(sibling_path(local.root(), "tmp-copy"));
     let _ = fs::remove_dir_all(&copy.0);
     copy_tree(&source.raft(), &copy.0)?;
     Ok(RecoveredState::from_dir(&copy.0, &data_keys)?)

@@ -12,7 +12,7 @@ use crate::args::Args;
 use crate::state::file;
 
 pub const FILE: &str = "node.json";
-pub const BACKUP_FILE: &str = "node.json.copy";
+pub const BACKUP_FILE: &str = "node.json.bak";
 
 /// Settings determined by `init` or `join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,10 +28,8 @@ pub struct Settings {
     /// ADDRESS:PORT of each manager, as last reported by the managers.
     pub managers: Vec<String>,
     /// Requested addresses from which the addresses above were resolved.
-    #[serde(default)]
     pub requested: RequestedAddresses,
     /// Addresses on the daemon's command line at its last start.
-    #[serde(default)]
     pub flags: RequestedAddresses,
 }
 

@@ -19,10 +19,10 @@ use crate::uplink;
 /// Map of ports published on all host addresses.
 const PORTS: &str = "ports";
 /// Map of ports published on a specific host address.
-const ADDRESS_PORTS: &str = "ports-of-address";
+const ADDRESS_PORTS: &str = "address-ports";
 /// Timeout policy with the maximum idle timeout. It prevents the host from expiring a connection before the network
 /// namespace, which has its own timeouts.
-const MAX_IDLE_POLICY: &str = "lasting";
+const MAX_IDLE_POLICY: &str = "max-idle";
 
 const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
 

@@ -43,7 +43,7 @@ impl TaskStyle {
             Self::Unknown => "unknown",
             Self::Stopping => "stopping",
             Self::Running => "running",
-            Self::Finished => "ended",
+            Self::Finished => "finished",
         }
     }
 }

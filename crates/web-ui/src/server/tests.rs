@@ -9,15 +9,15 @@ use super::*;
 
 /// Creates a server with unreachable managers, and a user for it.
 fn test_server() -> (Server, User) {
-    let line = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
+    let connection = Connection::new(Arc::new(|| Client::new("/nonexistent".into())));
     let hosts = vec!["127.0.0.1:1".to_owned()];
     let server = Server::new(ServerConfig {
-        connection: line.clone(),
+        connection: connection.clone(),
         hosts,
         deploy: None,
         authenticator: None,
     });
-    (server, User::new("ann".into(), line))
+    (server, User::new("ann".into(), connection))
 }
 
 async fn send_request(server: &Server, method: &str, path: &str, headers: &str) -> String {
@@ -53,9 +53,9 @@ async fn requires_session_and_same_origin() {
         ("GET", "/deploy", base.clone(), "200"),
         ("GET", "/deploy", "Host: 127.0.0.1:1\r\n".to_owned(), "401"),
         ("GET", "/deploy", base.replace("127.0.0.1", "evil.example"), "421"),
-        ("POST", "/nowhere", with_origin("127.0.0.1:1"), "404"),
-        ("POST", "/nowhere", with_origin("evil.example"), "403"),
-        ("POST", "/nowhere", base.clone(), "403"),
+        ("POST", "/missing", with_origin("127.0.0.1:1"), "404"),
+        ("POST", "/missing", with_origin("evil.example"), "403"),
+        ("POST", "/missing", base.clone(), "403"),
         ("POST", "/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
         ("GET", "/terminal/x", upgrade, "403"),
     ] {
@@ -79,8 +79,8 @@ async fn cookie_without_page_key_grants_read_only_access() {
         ("GET", "/log?service=web", "", true),
         ("GET", "/log?service=web&key=k1", "", false),
         ("POST", "/logout", "X-Swarm-Page: \r\n", true),
-        ("POST", "/nowhere", "X-Swarm-Page: 1\r\n", true),
-        ("POST", "/nowhere", "X-Swarm-Page: k1\r\n", false),
+        ("POST", "/missing", "X-Swarm-Page: 1\r\n", true),
+        ("POST", "/missing", "X-Swarm-Page: k1\r\n", false),
         ("GET", "/terminal/x", upgrade, true),
         ("GET", "/terminal/x?key=k1", upgrade, false),
     ] {
@@ -130,7 +130,7 @@ async fn rejects_terminals_over_user_limit() {
     browser.read_to_end(&mut response).await.unwrap();
     let response = String::from_utf8_lossy(&response);
     assert!(
-        response.ends_with("64 terminals are open in your name: close one first"),
+        response.ends_with("limit of 64 open terminals reached; close a terminal first"),
         "{response}"
     );
 }

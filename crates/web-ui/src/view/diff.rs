@@ -31,7 +31,7 @@ pub struct Patch<'a> {
     /// IDs of all fragments, if the set or order of fragments changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     order: Option<Vec<&'a str>>,
-    parts: Vec<FragmentPatch<'a>>,
+    fragments: Vec<FragmentPatch<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -71,7 +71,7 @@ impl PageContent {
     pub fn diff<'a>(&'a self, previous: &Self) -> Option<Patch<'a>> {
         let existing: HashMap<&str, &Fragment> =
             previous.fragments.iter().map(|fragment| (fragment.id.as_str(), fragment)).collect();
-        let parts = self.fragments.iter().filter_map(|fragment| {
+        let fragments = self.fragments.iter().filter_map(|fragment| {
             let html = match existing.get(fragment.id.as_str()) {
                 Some(previous) if previous.html == fragment.html => return None,
                 Some(previous) => fragment.diff(previous),
@@ -79,14 +79,14 @@ impl PageContent {
             };
             Some(FragmentPatch { id: &fragment.id, html })
         });
-        let parts: Vec<FragmentPatch<'_>> = parts.collect();
+        let fragments: Vec<FragmentPatch<'_>> = fragments.collect();
         let ids = |content: &'a Self| content.fragments.iter().map(|fragment| fragment.id.as_str());
         let is_same_order =
             ids(self).eq(previous.fragments.iter().map(|fragment| fragment.id.as_str()));
         let order = (!is_same_order).then(|| ids(self).collect());
         let class = (self.class != previous.class).then_some(self.class.as_str());
-        let is_same = parts.is_empty() && is_same_order && class.is_none();
-        (!is_same).then_some(Patch { class, order, parts })
+        let is_same = fragments.is_empty() && is_same_order && class.is_none();
+        (!is_same).then_some(Patch { class, order, fragments })
     }
 }
 
@@ -125,7 +125,7 @@ fn stub(row: &str, count: usize) -> String {
     // `>` is escaped in attribute values, so the first occurrence closes the tag.
     let head = row.split('>').next().unwrap_or_default();
     let name = head.trim_start_matches('<').split(' ').next().unwrap_or_default();
-    format!("{head} data-same=\"{count}\"></{name}>")
+    format!("{head} data-unchanged=\"{count}\"></{name}>")
 }
 
 #[cfg(test)]
@@ -145,7 +145,7 @@ mod tests {
     fn patch_html(content: &PageContent, previous: &PageContent) -> String {
         let patch = content.diff(previous).unwrap();
         assert!(patch.order.is_none() && patch.class.is_none());
-        patch.parts[0].html.clone()
+        patch.fragments[0].html.clone()
     }
 
     #[test]
@@ -155,15 +155,15 @@ mod tests {
         let edited = list("a", &[("1", "a"), ("2", "b"), ("3", "new"), ("4", "d")]);
         assert_eq!(
             patch_html(&edited, &previous),
-            "<ul id=\"l\" title=\"a\"><li id=\"1\" title=\"&gt;\" data-same=\"2\"></li>\
+            "<ul id=\"l\" title=\"a\"><li id=\"1\" title=\"&gt;\" data-unchanged=\"2\"></li>\
              <li id=\"3\" title=\"&gt;\">new</li>\
-             <li id=\"4\" title=\"&gt;\" data-same=\"1\"></li></ul>"
+             <li id=\"4\" title=\"&gt;\" data-unchanged=\"1\"></li></ul>"
         );
         let moved = list("b", &[("3", "c"), ("4", "d"), ("1", "a"), ("2", "b")]);
         assert_eq!(
             patch_html(&moved, &previous),
-            "<ul id=\"l\" title=\"b\"><li id=\"3\" title=\"&gt;\" data-same=\"2\"></li>\
-             <li id=\"1\" title=\"&gt;\" data-same=\"2\"></li></ul>"
+            "<ul id=\"l\" title=\"b\"><li id=\"3\" title=\"&gt;\" data-unchanged=\"2\"></li>\
+             <li id=\"1\" title=\"&gt;\" data-unchanged=\"2\"></li></ul>"
         );
         assert_eq!(patch_html(&list("a", &[]), &previous), "<ul id=\"l\" title=\"a\"></ul>");
     }

@@ -34,7 +34,8 @@ pub fn render(cluster: &Cluster) -> PageContent {
     let line = |event: &Event| {
         html! {
             p #(event.id) {
-                (time(Some(&event.timestamp))) i.t.(event.style.as_str()) {} span { (event.text) }
+                (time(Some(&event.timestamp)))
+                i.task.(event.style.as_str()) {} span { (event.text) }
             }
         }
     };
@@ -51,10 +52,10 @@ fn task_event(cluster: &Cluster, task: &Task) -> Option<Event> {
         a href={ "/task/" (task.id) } { (cluster.task_name(task)) }
         @if task.slot != 0 && !node.is_empty() { " on " (node) }
         " " (state(task.state()))
-        @if !reason.is_empty() { ": " span.why { (reason) } }
+        @if !reason.is_empty() { ": " span.reason { (reason) } }
     };
     let style = TaskStyle::for_task(task, None);
-    Some(Event { timestamp, style, id: format!("e-{}", task.id), text })
+    Some(Event { timestamp, style, id: format!("event-{}", task.id), text })
 }
 
 fn node_event(node: &Node) -> Option<Event> {
@@ -64,7 +65,7 @@ fn node_event(node: &Node) -> Option<Event> {
         false => ("is unreachable", TaskStyle::Failed),
     };
     let text = html! { "node " a href={ "/node/" (node.id) } { (node.hostname()) } " " (status) };
-    Some(Event { timestamp, style, id: format!("e-{}", node.id), text })
+    Some(Event { timestamp, style, id: format!("event-{}", node.id), text })
 }
 
 /// Returns events for the creation and the last update of a service.
@@ -78,7 +79,7 @@ fn service_events(service: &Service) -> Vec<Event> {
     };
     let mut events = Vec::new();
     if let Some(timestamp) = service.meta.as_ref().and_then(|meta| meta.created_at) {
-        let id = format!("e-{}-made", service.id);
+        let id = format!("event-{}-created", service.id);
         events.push(Event {
             timestamp,
             style: TaskStyle::Finished,
@@ -94,7 +95,7 @@ fn service_events(service: &Service) -> Vec<Event> {
             (false, true) => ("is updating", TaskStyle::Starting),
             (false, false) => ("was updated", TaskStyle::Running),
         };
-        let id = format!("e-{}-update", service.id);
+        let id = format!("event-{}-updated", service.id);
         events.push(Event { timestamp, style, id, text: describe(action, &status.message) });
     }
     events

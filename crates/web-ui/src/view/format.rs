@@ -59,9 +59,11 @@ pub fn block(cluster: &Cluster, task: &Task, label: &str, body: Markup) -> Marku
     let image = task.container().map_or("", |container| &container.image);
     let since = task.status.as_ref().and_then(|status| status.timestamp);
     html! {
-        a.t.(style) href={ "/task/" (task.id) } data-slot=(name) data-s=(task.service_name())
+        a.task.(style) href={ "/task/" (task.id) } data-slot=(name)
+            data-service=(task.service_name())
             data-image=(image.split('@').next().unwrap_or_default())
-            data-at=[since.map(|at| at.seconds)] data-reason=[Some(reason).filter(|reason| !reason.is_empty())]
+            data-since=[since.map(|at| at.seconds)]
+            data-reason=[Some(reason).filter(|reason| !reason.is_empty())]
             aria-label={ (name) ", " (style) }
         { span { (label) } (body) }
     }

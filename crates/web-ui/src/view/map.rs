@@ -33,22 +33,23 @@ pub fn render(cluster: &Cluster) -> PageContent {
     let density = density(cluster.nodes.len(), &by_node);
     // A few nodes share the width of the page.
     let width_class = match cluster.nodes.len() {
-        count if count <= DETAILED_LIMITS.1 => format!(" of-{count}"),
+        count if count <= DETAILED_LIMITS.1 => format!(" nodes-{count}"),
         _ => String::new(),
     };
     let mut content = PageContent::new(format!("map {density}{width_class}"));
-    content.add("sum", summary(cluster, &by_node));
-    content.add("troubles", problems(cluster));
+    content.add("summary", summary(cluster, &by_node));
+    content.add("problems", problems(cluster));
     let unassigned = by_node.get("").map_or(&[][..], Vec::as_slice);
     if !unassigned.is_empty() {
         let blocks = blocks(cluster, unassigned, density);
         let body = html! { h2 { "Unassigned" } div.tasks { @for block in &blocks { (block) } } };
-        content.add_list("n-none", html! { section.node #n-none { (body) } }, &blocks);
+        content.add_list("unassigned", html! { section.node #unassigned { (body) } }, &blocks);
     }
     for node in cluster.sorted_nodes() {
         let tasks = by_node.get(node.id.as_str()).map_or(&[][..], Vec::as_slice);
         let blocks = blocks(cluster, tasks, density);
-        content.add_list(format!("n-{}", node.id), node_column(cluster, node, &blocks), &blocks);
+        let id = format!("node-{}", node.id);
+        content.add_list(id, node_column(cluster, node, &blocks), &blocks);
     }
     content
 }
@@ -63,9 +64,9 @@ fn density(nodes: usize, by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
     let (max, total) =
         (by_node.values().map(Vec::len).max(), by_node.values().map(Vec::len).sum::<usize>());
     if nodes <= DETAILED_LIMITS.1 && max.unwrap_or(0) <= DETAILED_LIMITS.0 {
-        "roomy"
+        "detailed"
     } else if total <= MAX_LABELED_TASKS {
-        "close"
+        "compact"
     } else {
         "dense"
     }
@@ -77,7 +78,8 @@ fn blocks(cluster: &Cluster, tasks: &[&Task], density: &str) -> Vec<Markup> {
 
 fn task_block(cluster: &Cluster, task: &Task, density: &str) -> Markup {
     let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
-    let image = task.container().filter(|_| density == "roomy").map(|c| without_digest(&c.image));
+    let image =
+        task.container().filter(|_| density == "detailed").map(|c| without_digest(&c.image));
     // Omit the registry and namespace to save space.
     let image = image.as_ref().and_then(|image| image.rsplit('/').next());
     block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
@@ -86,9 +88,9 @@ fn task_block(cluster: &Cluster, task: &Task, density: &str) -> Markup {
 fn node_column(cluster: &Cluster, node: &Node, blocks: &[Markup]) -> Markup {
     let is_inactive = node.is_down() || node.availability() != NodeAvailability::Active;
     html! {
-        section.node.off[is_inactive] #{ "n-" (node.id) } {
+        section.node.inactive[is_inactive] #{ "node-" (node.id) } {
             h2 { a href={ "/node/" (node.id) } { (node.hostname()) } (role_badge(node)) }
-            p.state_badges { (state_badges(node)) (usage(cluster, node)) }
+            p.state { (state_badges(node)) (usage(cluster, node)) }
             div.tasks { @for block in blocks { (block) } }
         }
     }
@@ -114,14 +116,14 @@ pub fn state_badges(node: &Node) -> Markup {
     let label = availability(node.availability());
     html! {
         @if node.is_down() {
-            strong.bad { "down" } " " (time(status.since.as_ref())) " "
+            strong.danger { "down" } " " (time(status.since.as_ref())) " "
         } @else if !node.is_ready() {
-            strong.bad { "not ready" } " "
+            strong.danger { "not ready" } " "
         }
         @if node.availability() != NodeAvailability::Active {
-            strong.odd { @if label == "drain" { "drained" } @else { "paused" } } " "
+            strong.warning { @if label == "drain" { "drained" } @else { "paused" } } " "
         }
-        @if !disk.is_empty() { strong.bad { (disk) } " " }
+        @if !disk.is_empty() { strong.danger { (disk) } " " }
     }
 }
 
@@ -141,7 +143,8 @@ pub fn usage(cluster: &Cluster, node: &Node) -> Markup {
     html! {
         @for (name, value) in [("CPU", cpu), ("memory", memory), ("disk", disk)] {
             @if let Some(value) = value {
-                span.used.odd[value >= HIGH_USAGE_PERCENT] { (name) " " b { (value) " %" } } " "
+                span.usage.warning[value >= HIGH_USAGE_PERCENT] { (name) " " b { (value) " %" } }
+                " "
             }
         }
     }
@@ -156,13 +159,13 @@ fn summary(cluster: &Cluster, by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
     }
     let down = cluster.nodes.values().filter(|node| !node.is_ready()).count();
     html! {
-        p.sum #sum {
+        p.summary #summary {
             span {
                 (count(cluster.nodes.len(), "node"))
-                @if down > 0 { ", " strong.bad { (down) " down" } }
+                @if down > 0 { ", " strong.danger { (down) " down" } }
             }
             @for (style, number) in styles.iter().rev() {
-                span { i.t.(style.as_str()) {} " " b { (number) } " " (style.as_str()) }
+                span { i.task.(style.as_str()) {} " " b { (number) } " " (style.as_str()) }
             }
         }
     }
@@ -183,10 +186,10 @@ fn problems(cluster: &Cluster) -> Markup {
     rows.extend(converging);
     let (first, rest) = rows.split_at(rows.len().min(MAX_PROBLEMS));
     html! {
-        div.troubles #troubles hidden[rows.is_empty()] {
+        div.problems #problems hidden[rows.is_empty()] {
             ul { @for (_, row) in first { (row) } }
             @if !rest.is_empty() {
-                details #more {
+                details #more-problems {
                     summary { (rest.len()) " more" }
                     ul { @for (_, row) in rest { (row) } }
                 }
@@ -200,12 +203,12 @@ fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
     let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors());
     let is_blocked = !errors.is_empty() || status.service.is_update_paused();
     let line = html! {
-        li.busy[!is_blocked] {
+        li.converging[!is_blocked] {
             a href={ "/service/" (name) } { (name) }
             " " span.num { (counts.running) " of " (counts.desired) }
-            @if let Some(update) = status.update_summary() { " " span.odd { (update) } }
+            @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
             @for error in errors {
-                " " span.message { (error.message) }
+                " " span.reason { (error.message) }
                 @if error.retry_at.is_some() { ", retry " (time(error.retry_at.as_ref())) }
             }
         }

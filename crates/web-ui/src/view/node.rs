@@ -17,14 +17,14 @@ const NANOS_PER_CPU: i64 = 1_000_000_000;
 pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(node) = cluster.nodes.get(id) else {
         let text = "This node is no longer part of the cluster.";
-        return PageContent::new("of-node")
-            .with("gone", html! { div.empty #gone { p { (text) } } });
+        return PageContent::new("node-page")
+            .with("not-found", html! { div.empty #not-found { p { (text) } } });
     };
     let mut tasks: Vec<&Task> = cluster.tasks.values().filter(|task| task.node_id == id).collect();
     tasks.sort_by_key(|task| Reverse(created_index(task)));
-    let head = html! {
-        div.head #head {
-            p.line {
+    let overview = html! {
+        div.overview #overview {
+            p.status-line {
                 @if node.is_available() { "Ready. " } @else { (state_badges(node)) }
                 (usage(cluster, node))
             }
@@ -33,8 +33,8 @@ pub fn render(cluster: &Cluster, id: &str) -> PageContent {
         }
     };
     let columns = [Column::Name, Column::State, Column::Since, Column::Image];
-    PageContent::new("of-node")
-        .with("head", head)
+    PageContent::new("node-page")
+        .with("overview", overview)
         .with("tasks", table(cluster, "Tasks", &tasks, &columns))
 }
 
@@ -50,7 +50,7 @@ fn details(node: &Node) -> Markup {
         _ => role(node.role()),
     };
     html! {
-        dl.details {
+        dl.properties {
             div { dt { "Role" } dd { (role_label) } }
             @if !address.is_empty() { div { dt { "Address" } dd { (address) } } }
             @if resources.nano_cpus > 0 {
@@ -69,11 +69,11 @@ fn details(node: &Node) -> Markup {
 fn actions(node: &Node) -> Markup {
     let is_active = node.availability() == NodeAvailability::Active;
     html! {
-        div.actions data-of=(node.id) data-name=(node.hostname()) {
-            @if !is_active { button type="button" data-ask="active" { "Activate…" } }
-            @if is_active { button type="button" data-ask="pause" { "Pause…" } }
+        div.actions data-target=(node.id) data-name=(node.hostname()) {
+            @if !is_active { button type="button" data-action="active" { "Activate…" } }
+            @if is_active { button type="button" data-action="pause" { "Pause…" } }
             @if node.availability() != NodeAvailability::Drain {
-                button type="button" data-ask="drain" { "Drain…" }
+                button type="button" data-action="drain" { "Drain…" }
             }
         }
     }

@@ -14,18 +14,18 @@ use crate::cluster::service_status::ServiceStatus;
 pub fn render(cluster: &Cluster, name: &str) -> PageContent {
     let Some(service) = cluster.service(name) else {
         let not_found = html! {
-            div.empty #not_found {
+            div.empty #not-found {
                 p { "Service " b { (name) } " was not found. It may have been removed." }
             }
         };
-        return PageContent::new("of-service").with("gone", not_found);
+        return PageContent::new("service-page").with("not-found", not_found);
     };
     let groups = cluster.tasks_by_service();
     let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
     let status = ServiceStatus::new(cluster, service, tasks);
-    let head = html! {
-        div.head #head {
-            p.line {
+    let overview = html! {
+        div.overview #overview {
+            p.status-line {
                 b.num { (replica_count(&status)) }
                     " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
@@ -34,8 +34,8 @@ pub fn render(cluster: &Cluster, name: &str) -> PageContent {
         }
     };
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
-    PageContent::new("of-service")
-        .with("head", head)
+    PageContent::new("service-page")
+        .with("overview", overview)
         .with("tasks", table(cluster, "Tasks", tasks, &columns))
 }
 
@@ -45,7 +45,7 @@ fn details(service: &Service) -> Markup {
     let stack = crate::cluster::stack_name(service);
     let created = service.meta.as_ref().and_then(|meta| meta.created_at);
     html! {
-        dl.details {
+        dl.properties {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
             @if !stack.is_empty() { div { dt { "Stack" } dd { (stack) } } }
@@ -59,13 +59,13 @@ fn actions(service: &Service) -> Markup {
     let name = service.spec_name();
     let has_previous = service.previous_spec.is_some();
     html! {
-        div.actions data-of=(name) {
+        div.actions data-target=(name) {
             @if let Some(replicas) = service.replicas() {
-                button type="button" data-ask="scale" data-value=(replicas) { "Scale…" }
+                button type="button" data-action="scale" data-value=(replicas) { "Scale…" }
             }
-            button type="button" data-ask="restart" { "Restart…" }
-            @if has_previous { button type="button" data-ask="rollback" { "Roll back…" } }
-            button.bad type="button" data-ask="remove" { "Remove…" }
+            button type="button" data-action="restart" { "Restart…" }
+            @if has_previous { button type="button" data-action="rollback" { "Roll back…" } }
+            button.danger type="button" data-action="remove" { "Remove…" }
         }
     }
 }

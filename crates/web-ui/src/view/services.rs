@@ -24,10 +24,11 @@ pub fn render(cluster: &Cluster) -> PageContent {
     if stacks.is_empty() {
         let hint = "swarmctl service create --name web --publish 80:80 nginx";
         let text = "No services yet. Deploy a stack or create a service:";
-        content.add("none", html! { div.empty #none { p { (text) } pre { (hint) } } });
+        let placeholder = html! { div.empty #no-services { p { (text) } pre { (hint) } } };
+        content.add("no-services", placeholder);
     }
     for (name, services) in stacks {
-        let id = format!("s-{name}");
+        let id = format!("stack-{name}");
         let rows = services.iter().map(|service| {
             let tasks = groups.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
             row(cluster, &ServiceStatus::new(cluster, service, tasks))
@@ -71,13 +72,13 @@ fn row(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
     let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
     let updated = service.meta.as_ref().and_then(|meta| meta.updated_at);
     html! {
-        tr #{ "r-" (service.id) } data-s=(name) {
+        tr #{ "service-" (service.id) } data-service=(name) {
             th scope="row" { a href={ "/service/" (name) } { (short_name) } }
             td.num { (replica_count(status)) }
-            td.run { (task_blocks(cluster, status)) (status_badges(status)) }
+            td.status { (task_blocks(cluster, status)) (status_badges(status)) }
             td.image { (without_digest(image)) }
             td.ports { (ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))) }
-            td.when { (time(updated.as_ref())) }
+            td.timestamp { (time(updated.as_ref())) }
         }
     }
 }
@@ -89,7 +90,7 @@ pub fn replica_count(status: &ServiceStatus<'_>) -> Markup {
         @if status.service.is_job() {
             (counts.completed) "/" (counts.total_completions) " completed"
         } @else {
-            span.bad[!status.is_converged()] { (counts.running) "/" (counts.desired) }
+            span.danger[!status.is_converged()] { (counts.running) "/" (counts.desired) }
         }
     }
 }
@@ -109,11 +110,11 @@ fn task_blocks(cluster: &Cluster, status: &ServiceStatus<'_>) -> Markup {
 pub fn status_badges(status: &ServiceStatus<'_>) -> Markup {
     let is_idle = status.service.mode() == Mode::Replicated(Default::default());
     html! {
-        @if let Some(update) = status.update_summary() { " " span.odd { (update) } }
-        @if is_idle { " " span.soft { "scaled to 0" } }
+        @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
+        @if is_idle { " " span.muted { "scaled to 0" } }
         @for error in status.errors() {
-            " " span.message { (error.message) }
-            @if let Some(at) = error.retry_at { span.soft { ", retry " (time(Some(&at))) } }
+            " " span.reason { (error.message) }
+            @if let Some(at) = error.retry_at { span.muted { ", retry " (time(Some(&at))) } }
         }
     }
 }

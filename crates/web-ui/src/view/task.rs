@@ -51,8 +51,8 @@ impl Column {
                     a href={ "/node/" (task.node_id) } { (cluster.hostname(&task.node_id)) }
                 } }
             },
-            Self::State => html! { td.run { (task_state(cluster, task)) } },
-            Self::Since => html! { td.when { (time(since.as_ref())) } },
+            Self::State => html! { td.status { (task_state(cluster, task)) } },
+            Self::Since => html! { td.timestamp { (time(since.as_ref())) } },
             Self::Image => html! { td.image { (without_digest(image)) } },
         }
     }
@@ -63,11 +63,11 @@ fn task_state(cluster: &Cluster, task: &Task) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id));
     let reason = pending_reason(task);
     html! {
-        i.t.(style.as_str()) {} " "
+        i.task.(style.as_str()) {} " "
         @if style == TaskStyle::Unknown { "Unknown: node is down" }
         @else { (capitalize(state(task.state()))) }
-        @if !reason.is_empty() { " " span.why { (reason) } }
-        @if is_delayed(task) { span.soft { ", retry " (time(task.start_after.as_ref())) } }
+        @if !reason.is_empty() { " " span.reason { (reason) } }
+        @if is_delayed(task) { span.muted { ", retry " (time(task.start_after.as_ref())) } }
     }
 }
 
@@ -93,7 +93,7 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
     html! {
         section.tasks #tasks {
             h2 { (title) }
-            @if current.is_empty() { p.soft { "No tasks." } } @else { (rows(&current)) }
+            @if current.is_empty() { p.muted { "No tasks." } } @else { (rows(&current)) }
             @if !history.is_empty() {
                 details #history {
                     summary { "Task history (" (history.len()) ")" }
@@ -108,17 +108,17 @@ pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(task) = cluster.tasks.get(id) else {
         let text =
             "This task no longer exists. Only the most recent tasks of a service are retained.";
-        return PageContent::new("of-task")
-            .with("gone", html! { div.empty #gone { p { (text) } } });
+        return PageContent::new("task-page")
+            .with("not-found", html! { div.empty #not-found { p { (text) } } });
     };
     let status = task.status.clone().unwrap_or_default();
     let container = status.container.unwrap_or_default();
     let (ports, node) = (host_ports(task), cluster.hostname(&task.node_id));
     let image = task.container().map_or("", |container| &container.image);
-    let head = html! {
-        div.head #head {
-            p.line { (task_state(cluster, task)) " " (time(status.timestamp.as_ref())) }
-            dl.facts {
+    let overview = html! {
+        div.overview #overview {
+            p.status-line { (task_state(cluster, task)) " " (time(status.timestamp.as_ref())) }
+            dl.properties {
                 div { dt { "Service" } dd {
                     a href={ "/service/" (task.service_name()) } { (task.service_name()) }
                 } }
@@ -136,5 +136,5 @@ pub fn render(cluster: &Cluster, id: &str) -> PageContent {
             }
         }
     };
-    PageContent::new("of-task").with("head", head)
+    PageContent::new("task-page").with("overview", overview)
 }

@@ -69,7 +69,7 @@ impl<'a> Receiver<'a> {
                     continue;
                 }
                 Incoming::Unknown => {
-                    self.process.drops.increment(DropReason::Foreign);
+                    self.process.drops.increment(DropReason::Unauthenticated);
                     continue;
                 }
             };
@@ -106,7 +106,7 @@ impl<'a> Receiver<'a> {
                     udp::send(self.socket, from, bytes, bytes.len());
                 }
                 Decrypted::Rejected => {
-                    self.process.drops.increment(DropReason::Foreign);
+                    self.process.drops.increment(DropReason::Unauthenticated);
                     continue;
                 }
             }
@@ -138,7 +138,7 @@ impl<'a> Receiver<'a> {
         let decapsulate = |packet: &Range<usize>| {
             let inner = vxlan::decapsulate(&endpoints, &decrypted[packet.clone()]);
             if inner.is_none() {
-                process.drops.increment(DropReason::Forged);
+                process.drops.increment(DropReason::Spoofed);
             }
             inner
         };
@@ -149,21 +149,21 @@ impl<'a> Receiver<'a> {
             let frames =
                 std::iter::once(first).chain(rest).inspect(|item| bytes += item.frame.len());
             let (Some(network), Some(tap)) = (config.networks.get(&vni), process.tap(vni)) else {
-                frames.for_each(|_| process.drops.increment(DropReason::NoNetwork));
+                frames.for_each(|_| process.drops.increment(DropReason::UnknownNetwork));
                 continue;
             };
             let mut filter = network.source_filter(&peer.id);
             let mut coalescer = Coalescer::default();
             let mut write = |header: &Header, frame: &[&[u8]]| {
                 if !tap.write(header, frame) {
-                    process.drops.increment(DropReason::NotWritten);
+                    process.drops.increment(DropReason::WriteError);
                 }
             };
             for Inner { frame, partial_checksum, .. } in frames {
                 if filter.allows(frame) {
                     coalescer.push((frame, partial_checksum), &mut write);
                 } else {
-                    process.drops.increment(DropReason::Forged);
+                    process.drops.increment(DropReason::Spoofed);
                 }
             }
             coalescer.flush(&mut write);

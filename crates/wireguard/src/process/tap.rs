@@ -104,10 +104,12 @@ impl Sender {
         let segmenter = Segmenter::new(header, bytes, vxlan::HEADER_LEN);
         let mut segmenter = segmenter.ok_or(DropReason::Malformed)?;
         let config = process.config();
-        let network = config.networks.get(&vni).ok_or(DropReason::NoNetwork)?;
-        let node = network.node_by_mac(target).ok_or(DropReason::NoMember)?;
+        let network = config.networks.get(&vni).ok_or(DropReason::UnknownNetwork)?;
+        let node = network.node_by_mac(target).ok_or(DropReason::UnknownDestination)?;
         let (peer, source) = (config.mesh.peer(node), config.mesh.address);
-        let (Some(peer), Some(source)) = (peer, source) else { return Err(DropReason::NoPeer) };
+        let (Some(peer), Some(source)) = (peer, source) else {
+            return Err(DropReason::UnknownPeer);
+        };
         let to = peer.endpoint();
         if self.to != Some(to) {
             self.flush(process);
@@ -128,7 +130,7 @@ impl Sender {
         peer: &Peer,
         encapsulation: &Encapsulation,
     ) -> Result<(), DropReason> {
-        let tunnel = peer.best_tunnel().ok_or(DropReason::NoPeer)?;
+        let tunnel = peer.best_tunnel().ok_or(DropReason::UnknownPeer)?;
         let max_datagram_len = vxlan::HEADER_LEN + segmenter.max_len() + OVERHEAD;
         let needed = self.length + segmenter.count() * max_datagram_len;
         if self.encrypted.len() < needed {
@@ -152,7 +154,7 @@ impl Sender {
             let bytes = &self.encrypted[batch.start..batch.end];
             let target = target.as_ref();
             if !target.is_some_and(|(to, socket)| udp::send(socket, *to, bytes, batch.size)) {
-                process.drops.increment(DropReason::NotSent);
+                process.drops.increment(DropReason::SendError);
             }
         }
         self.batches.clear();

@@ -25,7 +25,7 @@ start_daemon separate --cgroup-parent occupied/containers
 init_cluster
 create_service web busybox sleep 1000
 check "a parent cgroup with other processes is rejected" \
-    within 60 prints "has processes of its own" swarmctl service ps --no-trunc web
+    within 60 prints "because it contains processes" swarmctl service ps --no-trunc web
 check "the other processes are not moved" equals occupied "$(cgroup_of $other_pid)"
 kill $other_pid
 leave_cluster

@@ -27,7 +27,7 @@ impl DockerSockets {
     /// The daemon's sockets are hidden from directory mounts, so a container must mount a socket by path and have the
     /// required access.
     pub fn mount(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
-        let access = access(task);
+        let access = task.docker_socket();
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
         for mount in &mut spec.mounts {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
@@ -65,18 +65,6 @@ impl DockerSockets {
     }
 }
 
-/// Returns the access level set by the manager, falling back to the service's setting. Managers of earlier releases
-/// leave the level unset for tasks that mount no socket.
-fn access(task: &Task) -> DockerSocket {
-    let container = task.spec.as_ref().and_then(|spec| spec.container.as_ref());
-    match task.docker_socket() {
-        DockerSocket::Default => {
-            container.map_or(DockerSocket::Default, swarm_api::ContainerSpec::docker_socket)
-        }
-        access => access,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use swarm_engine::spec::Mount;
@@ -86,7 +74,7 @@ mod tests {
     fn build_spec(access: DockerSocket, sources: &[&str]) -> Result<ContainerSpec, String> {
         let sockets = DockerSockets {
             full: "/run/swarmd/docker/full".into(),
-            read_only: "/run/swarmd/docker/look".into(),
+            read_only: "/run/swarmd/docker/read-only".into(),
             host: "/run/swarmd/docker.sock".into(),
             named: vec!["/run/docker.sock".into()],
             dir: "/run/swarmd".into(),
@@ -116,7 +104,7 @@ mod tests {
                 build_spec(access, &binds)?.mounts.into_iter().map(source).collect::<Vec<_>>(),
             )
         };
-        let (full, read_only) = ("/run/swarmd/docker/full", "/run/swarmd/docker/look");
+        let (full, read_only) = ("/run/swarmd/docker/full", "/run/swarmd/docker/read-only");
         assert_eq!(sources(DockerSocket::Default).unwrap(), [full, full, "/srv"]);
         assert_eq!(sources(DockerSocket::ReadOnly).unwrap(), [read_only, read_only, "/srv"]);
         assert!(sources(DockerSocket::Off).unwrap_err().contains("--docker-socket off"));

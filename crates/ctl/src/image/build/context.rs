@@ -19,7 +19,7 @@ const CAPABILITY_XATTR: &str = "security.capability";
 const MAX_CAPABILITY_LEN: usize = 64;
 const IGNORE_FILE: &str = ".dockerignore";
 /// Archive name for a Dockerfile that is not part of the context.
-const EXTERNAL_DOCKERFILE: &str = ".dockerfile.sent";
+const EXTERNAL_DOCKERFILE: &str = ".dockerfile.external";
 
 /// Build context directory and its Dockerfile.
 pub struct BuildContext {

@@ -1,5 +1,5 @@
 //! Multi-platform builds. Each image is built on a node with a matching platform, or else on the connected node, which
-//! requires an emulator for `RUN_DURATION` instructions. The images are then combined into a manifest list.
+//! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
 
 use anyhow::{Result, bail};
 use serde::Deserialize;

@@ -83,7 +83,7 @@ fn entitlements(query: &Query) -> Result<Vec<Entitlement>> {
     granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
-/// Parses the secrets for `RUN_DURATION --mount=type=secret`. The header is an extension, because Docker clients cannot
+/// Parses the secrets for `RUN --mount=type=secret`. The header is an extension, because Docker clients cannot
 /// send secrets to this endpoint.
 fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
     let Some(header) = headers.get(SECRETS_HEADER) else { return Ok(BTreeMap::new()) };

@@ -10,7 +10,7 @@ use swarm_docker_types::ObjectBuilder;
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
 use swarm_engine::image::Image;
 use swarm_engine::plan::{PlanMount, file};
-use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, MountKind, Phase};
+use swarm_engine::{CheckResult, ContainerSpec, ContainerState, HealthState, Phase};
 use swarm_standalone::host_config::Settings;
 
 use super::endpoint::Networks;
@@ -307,7 +307,7 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    fn new(container: &ContainerState, mount: &PlanMount) -> Self {
+    fn new(mount: &PlanMount) -> Self {
         let base = MountPoint {
             kind: "tmpfs",
             name: String::new(),
@@ -319,21 +319,12 @@ impl MountPoint {
         let PlanMount::Bind { source, read_only, propagation, volume, .. } = mount else {
             return base;
         };
-        let requested =
-            container.spec().mounts.iter().find(|requested| requested.target == *mount.target());
         let source_path = source.to_string_lossy().into_owned();
         let bound = MountPoint { source: source_path, read_only: *read_only, ..base };
-        if requested.is_some_and(|requested| matches!(requested.kind, MountKind::Bind { .. })) {
-            return MountPoint { kind: "bind", propagation: propagation.option(), ..bound };
+        match volume {
+            Some(name) => MountPoint { kind: "volume", name: name.clone(), ..bound },
+            None => MountPoint { kind: "bind", propagation: propagation.option(), ..bound },
         }
-        if let Some(name) = volume {
-            return MountPoint { kind: "volume", name: name.clone(), ..bound };
-        }
-        // Records from earlier versions have no volume name. Use the name of the data directory's parent, which is named
-        // after the volume.
-        let dir = source.parent().and_then(|parent| parent.file_name());
-        let name = dir.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        MountPoint { kind: "volume", name, ..bound }
     }
 
     /// Returns whether `filter` equals the volume name or the destination path.
@@ -358,7 +349,7 @@ impl MountPoint {
 
 /// Returns the container's mount points, including volumes declared by its image.
 pub fn mounts(container: &ContainerState) -> Vec<MountPoint> {
-    container.plan().mounts.iter().map(|mount| MountPoint::new(container, mount)).collect()
+    container.plan().mounts.iter().map(MountPoint::new).collect()
 }
 
 #[cfg(test)]

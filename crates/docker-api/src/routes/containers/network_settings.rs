@@ -172,7 +172,7 @@ impl NetworkState {
         ports
     }
 
-    /// Returns `PortMapping` for a list entry, including unpublished ports. Empty unless the container is running.
+    /// Returns `Ports` for a list entry, including unpublished ports. Empty unless the container is running.
     pub fn port_list(&self, container: &ContainerState) -> Value {
         if container.phase != Phase::Running {
             return json!([]);
@@ -196,7 +196,7 @@ impl NetworkState {
         bindings.iter().map(to_json).chain(exposed).collect()
     }
 
-    /// Returns `NetworkSettings.PortMapping`, including exposed ports that are not published.
+    /// Returns `NetworkSettings.Ports`, including exposed ports that are not published.
     pub fn port_map(&self, container: &ContainerState) -> Value {
         let is_standalone = container.owner() == Owner::User;
         if is_standalone && container.phase != Phase::Running {

@@ -34,9 +34,9 @@ use crate::volume::DATA;
 use crate::{cgroup, removal};
 
 /// Staging directory for a copy in progress, next to the volume's data directory.
-const PARTIAL_DIR: &str = "_fill.partial";
+const PARTIAL_DIR: &str = "_copy_up.partial";
 /// Staging directory for a completed copy while its entries are moved into the volume.
-const COMPLETE_DIR: &str = "_fill";
+const COMPLETE_DIR: &str = "_copy_up";
 
 /// Error returned when populating a volume fails.
 #[derive(Debug)]
@@ -413,25 +413,26 @@ mod tests {
     fn host_directory_copy_leaves_siblings_untouched() {
         let fixture = Fixture::new();
         fs::create_dir(fixture.path("host/app")).unwrap();
-        fs::create_dir_all(fixture.path("host/_fill/other")).unwrap();
+        fs::create_dir_all(fixture.path("host/_copy_up/other")).unwrap();
         let root = Root::open(fixture.path("image")).unwrap();
         fill(&root, Path::new("/data"), &fixture.path("host/app")).unwrap();
         assert_eq!(fixture.read("host/app/sub/deep").unwrap(), "deep");
         assert!(
-            fixture.path("host/_fill/other").exists() && !fixture.path("host/app/other").exists()
+            fixture.path("host/_copy_up/other").exists()
+                && !fixture.path("host/app/other").exists()
         );
     }
 
     #[test]
     fn recovers_from_interrupted_copy() {
         let fixture = Fixture::new();
-        fs::create_dir(fixture.path("volume/_fill.partial")).unwrap();
-        fs::write(fixture.path("volume/_fill.partial/file"), "ha").unwrap();
+        fs::create_dir(fixture.path("volume/_copy_up.partial")).unwrap();
+        fs::write(fixture.path("volume/_copy_up.partial/file"), "ha").unwrap();
         fixture.fill().unwrap();
         assert_eq!(fixture.read("volume/_data/file").unwrap(), "new");
         // Simulate a later crash, after only some entries were moved.
-        fs::create_dir(fixture.path("volume/_fill")).unwrap();
-        fs::rename(fixture.path("volume/_data/sub"), fixture.path("volume/_fill/sub")).unwrap();
+        fs::create_dir(fixture.path("volume/_copy_up")).unwrap();
+        fs::rename(fixture.path("volume/_data/sub"), fixture.path("volume/_copy_up/sub")).unwrap();
         fixture.fill().unwrap();
         assert_eq!(fixture.read("volume/_data/sub/deep").unwrap(), "deep");
         fixture.assert_no_staging_dirs();

@@ -133,15 +133,15 @@ async fn rejects_corrupt_snapshot_or_wrong_key() {
     let (file, key) = save_snapshot(dir.path()).await;
     let other = RecoveryKey::generate().unwrap();
     let error = RecoveredState::from_snapshot(&file, &other).unwrap_err().to_string();
-    assert!(error.contains("made under the key"), "{error}");
+    assert!(error.contains("is encrypted with key"), "{error}");
     let mut bytes = std::fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let error = RecoveredState::from_snapshot(&file, &key).unwrap_err().to_string();
-    assert!(error.contains("damaged"), "{error}");
+    assert!(error.contains("corrupted"), "{error}");
     let error = RecoveredState::from_dir(&dir.path().join("none"), &DATA_KEY.into()).unwrap_err();
-    assert!(error.to_string().contains("holds no manager's log"), "{error}");
+    assert!(error.to_string().contains("no raft log found"), "{error}");
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ async fn rejects_features_unsupported_by_older_manager() {
     add(&context, "w1", NodeRole::Worker, 0).await;
     create_service(&context, private("early")).await.unwrap();
     add(&context, "m2", NodeRole::Manager, 0).await;
-    let reason = "needs a newer swarmd: node m2 (id-of-m2) runs swarmd 0.9, upgrade it first";
+    let reason = "requires a newer swarmd: node m2 (id-of-m2) runs swarmd 0.9, upgrade it first";
     let error = create_service(&context, private("web")).await.unwrap_err();
     assert_eq!(error.to_string(), format!("userns {reason}"));
     let plain = create_service(&context, spec("web")).await.unwrap();
@@ -62,7 +62,7 @@ async fn older_manager_blocks_templates_but_worker_does_not() {
     secret::create(&context, request.clone()).await.unwrap();
     add(&context, "m2", NodeRole::Manager, 0).await;
     let error = secret::create(&context, request).await.unwrap_err().to_string();
-    assert!(error.starts_with("template-driver needs a newer swarmd: node m2"), "{error}");
+    assert!(error.starts_with("template-driver requires a newer swarmd: node m2"), "{error}");
 }
 
 #[tokio::test]

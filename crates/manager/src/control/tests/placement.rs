@@ -261,7 +261,10 @@ async fn explains_task_by_name_as_if_unplaced() {
     assert_eq!(response.tasks[0].node_id, "n1");
     let fits: Vec<_> = response.nodes.iter().map(|n| (n.hostname.as_str(), n.rank)).collect();
     assert_eq!(fits, [("n1-host", 1), ("n2-host", 0)]);
-    assert_eq!(response.nodes[1].failed_filters, ["60MiB memory wanted, 10MiB of 10MiB free"]);
+    assert_eq!(
+        response.nodes[1].failed_filters,
+        ["60MiB memory requested, 10MiB of 10MiB available"]
+    );
     assert!(response.nodes.iter().all(|node| !node.has_volumes));
     // An additional replica would not fit on any node.
     let response = explain("web").await.unwrap();

@@ -159,7 +159,7 @@ async fn corrupted_store_is_replaced_only_if_peers_exist() {
         .await;
     }
     let backups = std::fs::read_dir(third.dir.path()).unwrap().filter(|entry| {
-        entry.as_ref().unwrap().file_name().to_string_lossy().starts_with("raft.damaged-")
+        entry.as_ref().unwrap().file_name().to_string_lossy().starts_with("raft.corrupt-")
     });
     assert_eq!(backups.count(), 2);
     for host in [&first, &second, &third] {

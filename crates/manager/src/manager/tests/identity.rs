@@ -123,6 +123,6 @@ async fn rotation_accepts_both_roots_and_redacts_new_key() {
     let mut control = first.control();
     let bad = RotateRootCaRequest { certificate_pem: "x".into(), ..Default::default() };
     let status = control.rotate_root_ca(bad).await.unwrap_err();
-    assert_eq!(status.message(), "a CA certificate needs its CA key");
+    assert_eq!(status.message(), "a CA certificate requires the matching CA key");
     first.stop().await;
 }

@@ -54,7 +54,7 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
         (
             "one writer",
             |s| with_sharing(s, "onewriter"),
-            "volume already has its one writer on 1 node",
+            "single-writer volume already in use on 1 node",
         ),
     ];
     for (case, configure, reason) in cases {

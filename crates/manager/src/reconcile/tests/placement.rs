@@ -109,7 +109,7 @@ fn one_writer_volume_allows_one_task_per_node() {
     world.converge();
     assert_eq!(world.running("db"), 2);
     let waiting = world.live("db").into_iter().find(|t| t.node_id.is_empty()).unwrap();
-    let message = "no suitable node (volume already has its one writer on 2 nodes)";
+    let message = "no suitable node (single-writer volume already in use on 2 nodes)";
     assert_eq!(waiting.status.unwrap().message, message);
     world.set_image("db", "app:2");
     world.advance(60);

@@ -118,7 +118,7 @@ fn exclusive_resources_force_stop_first_with_reason() {
         (|s| template(s).singleton = true, " (stop-first: singleton tasks cannot overlap)"),
         (
             |s| with_sharing(s, "onewriter"),
-            " (stop-first: volume already has its one writer on 1 node)",
+            " (stop-first: single-writer volume already in use on 1 node)",
         ),
         (|s| with_sharing(s, "all"), ""),
         (with_volume, ""),

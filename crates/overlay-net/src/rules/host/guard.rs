@@ -16,7 +16,7 @@ use crate::uplink;
 /// Set of the other nodes' data-path addresses.
 const NODES: &str = "nodes";
 /// Set of the VNIs of this node's unencrypted networks.
-const PLAIN: &str = "plain-networks";
+const PLAIN: &str = "unencrypted-networks";
 
 /// Runs before conntrack and after defragmentation, which conntrack registers at priority -400.
 const PREROUTING: Hook =

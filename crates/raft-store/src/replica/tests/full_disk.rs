@@ -128,7 +128,8 @@ async fn full_disk_rejects_entries_without_data_loss() {
     let Some(disk) = SmallDisk::mount(&cluster.dir.path().join("m1"), 48) else { return };
     let group = cluster.group(1).await;
     disk.fill();
-    assert!(group[0].check_disk_space().unwrap_err().to_string().starts_with("no room: "));
+    let error = group[0].check_disk_space().unwrap_err().to_string();
+    assert!(error.starts_with("not enough disk space: "), "{error}");
     for n in 0..20 {
         write_secret(&group[0], &format!("small{n}")).await.unwrap();
     }

@@ -233,7 +233,8 @@ fn validates_log_options() {
         assert!(driver(key, value).unwrap_err().contains("invalid log option"), "{key}={value}");
     }
     let unknown = driver("colour", "blue").unwrap_err();
-    assert!(unknown.ends_with("unknown log option colour: want max-size or max-file"), "{unknown}");
+    let expected = "unknown log option colour: expected max-size or max-file";
+    assert!(unknown.ends_with(expected), "{unknown}");
 }
 
 #[test]

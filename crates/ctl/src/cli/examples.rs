@@ -1,0 +1,58 @@
+//! Usage examples for `--help`, the man pages and the CLI reference. A test parses each example.
+
+/// Command names, without `swarmctl`, and their example command lines.
+pub const EXAMPLES: &[(&str, &[&str])] = &[
+    ("init", &["swarmctl init --advertise-addr 192.0.2.10"]),
+    ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
+    ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
+    ("doctor", &["swarmctl doctor"]),
+    ("explain", &["swarmctl explain web", "swarmctl explain web.2"]),
+    ("what-if", &["swarmctl what-if node-down worker1"]),
+    (
+        "node update",
+        &[
+            "swarmctl node update --label-add disk=ssd worker1",
+            "swarmctl node update --availability drain worker1",
+        ],
+    ),
+    (
+        "service create",
+        &[
+            "swarmctl service create --name web --replicas 3 --publish 8080:80 nginx",
+            "swarmctl service create --name db --network backend --secret db_password postgres",
+        ],
+    ),
+    (
+        "service update",
+        &[
+            "swarmctl service update --image nginx:1.27 web",
+            "swarmctl service update --dry-run --env-add LOG_LEVEL=debug web",
+        ],
+    ),
+    ("service scale", &["swarmctl service scale web=5 api=2"]),
+    ("service ps", &["swarmctl service ps --filter desired-state=running web"]),
+    ("service logs", &["swarmctl service logs --follow --tail 100 web"]),
+    ("service rollback", &["swarmctl service rollback web"]),
+    (
+        "stack deploy",
+        &[
+            "swarmctl stack deploy -c compose.yaml shop",
+            "swarmctl stack deploy -c compose.yaml -c production.yaml --prune shop",
+        ],
+    ),
+    ("stack ps", &["swarmctl stack ps shop"]),
+    ("stack rm", &["swarmctl stack rm shop"]),
+    ("network create", &["swarmctl network create --driver overlay --attachable backend"]),
+    ("secret create", &["swarmctl secret create db_password ./password.txt"]),
+    ("config create", &["swarmctl config create site_config ./nginx.conf"]),
+    ("volume create", &["swarmctl volume create data"]),
+    ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
+    ("exec", &["swarmctl exec -it web.1 sh"]),
+    ("logs", &["swarmctl logs --follow web.1"]),
+    ("cp", &["swarmctl cp web.1:/etc/nginx/nginx.conf ."]),
+    ("port-forward", &["swarmctl port-forward db 15432:5432"]),
+    ("build", &["swarmctl build -t shop/web:1.0 ."]),
+    ("image load", &["swarmctl image load -i web.tar"]),
+    ("client create", &["swarmctl client create --role viewer laptop"]),
+    ("lab up", &["swarmctl lab up --managers 3 --workers 1"]),
+];
