@@ -106,10 +106,10 @@ fn stack_builds_run_with_and_without_registry() {
     };
     write(
         "Dockerfile",
-        "FROM busybox\nARG SAY\nRUN echo \"$SAY\" > /said\nCMD cat /said; sleep 1000\n",
+        "FROM busybox\nARG TEXT\nRUN echo \"$TEXT\" > /message\nCMD cat /message; sleep 1000\n",
     );
     let file = |message: &str| {
-        let service = format!("build: {{context: ., args: {{SAY: {message}}}}}");
+        let service = format!("build: {{context: ., args: {{TEXT: {message}}}}}");
         format!("services:\n  web:\n    {service}\n    init: true\n    deploy: {{mode: global}}\n")
     };
     let deploy = || {
@@ -140,9 +140,9 @@ fn stack_builds_run_with_and_without_registry() {
     cluster.wait_logged("m1", "shop_web", "second");
 
     let path = dir.path().display().to_string();
-    let build = ["build", "--push", "-t", "tools/said:1", "--build-arg", "SAY=x", &path];
+    let build = ["build", "--push", "-t", "tools/message:1", "--build-arg", "TEXT=x", &path];
     let mut command: Command = cluster.ctl_command("m1", &build);
     let output = Outcome::run(&mut command).ok();
-    assert!(output.contains("localhost:5001/tools/said"), "{output}");
-    cluster.ctl("m1", &["pull", "localhost:5001/tools/said:1"]).ok();
+    assert!(output.contains("localhost:5001/tools/message"), "{output}");
+    cluster.ctl("m1", &["pull", "localhost:5001/tools/message:1"]).ok();
 }

@@ -212,9 +212,9 @@ fn log_options_and_restart_policies_work() {
     docker(&format!("run -d --name count busybox {count}"));
     host.wait_output("logs count", "3\n");
     assert_eq!(docker("logs --tail 2 count"), "2\n3");
-    let follow_line = "docker logs -f --tail 1 count > said & \
-                    until grep -q 3 said; do sleep 0.02; done; \
-                    docker exec count touch /go; wait $!; cat said";
+    let follow_line = "docker logs -f --tail 1 count > output & \
+                    until grep -q 3 output; do sleep 0.02; done; \
+                    docker exec count touch /go; wait $!; cat output";
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mut follow = host.docker.shell_command(follow_line);
     assert_eq!(Outcome::run(follow.current_dir(dir.path())).ok(), "3\n4");

@@ -109,7 +109,7 @@ fn supports_network_modes_restarts_and_scaling() {
         // One service failed and was restarted once.
         if counts == [1, 2, 3] { Ok(()) } else { Err(logs) }
     });
-    assert_eq!(compose("exec -T beside hostname").ok(), "m1");
+    assert_eq!(compose("exec -T sidecar hostname").ok(), "m1");
     compose("up -d --scale worker=1").ok();
     assert_eq!(compose("ps -q worker").ok().lines().count(), 1);
     compose("kill").ok();

@@ -65,13 +65,13 @@ fn buildah_multi_platform_image_survives_load_and_push() {
     let image = format!("{REGISTRY}/tools/both:1");
     let digest = fixture.run(&format!(
         "b() {{ buildah --root $PWD/store --runroot $PWD/run --storage-driver vfs \"$@\"; }}; \
-         b manifest create both:1 > told; echo content > file; \
+         b manifest create both:1 > log; echo content > file; \
          for arch in amd64 arm64; do \
-             c=$(b from scratch); b copy -q $c file /$arch >> told; \
+             c=$(b from scratch); b copy -q $c file /$arch >> log; \
              b config --arch $arch --annotation org.example.by=me $c; \
-             b commit -q $c $arch:1 >> told; b manifest add both:1 localhost/$arch:1 >> told; \
+             b commit -q $c $arch:1 >> log; b manifest add both:1 localhost/$arch:1 >> log; \
          done; \
-         b manifest push -q --all both:1 oci-archive:$PWD/both.tar:{image} >> told; \
+         b manifest push -q --all both:1 oci-archive:$PWD/both.tar:{image} >> log; \
          tar -xOf both.tar index.json | grep -o 'sha256:[0-9a-f]*'"
     ));
     let loaded = fixture.ctl(&["image", "load", "-i", &fixture.path("both.tar")]);

@@ -69,7 +69,7 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
     let cluster = Cluster::with_busybox(1, 1);
     let script = format!(
         "awk 'BEGIN {{ for (i = 0; i < {LONG}; i++) printf \"x\"; print \"\" }}'; \
-         echo said by $(hostname); exec sleep 1000"
+         echo sent by $(hostname); exec sleep 1000"
     );
     let flags = ["--name", "s", "--replicas", "2"];
     cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", &script]].concat());
@@ -86,7 +86,7 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
     assert_eq!(long, 2, "expected one long line per task");
     cluster.shell("m1", "swarmctl service update --force --update-monitor 1ms s").ok();
     eventually("the new tasks have logged all lines", || match logs("--tail 1") {
-        lines if lines.len() == 2 && lines.iter().all(|line| line.starts_with("said by")) => Ok(()),
+        lines if lines.len() == 2 && lines.iter().all(|line| line.starts_with("sent by")) => Ok(()),
         lines => Err(format!("{lines:.80?}")),
     });
     let all = logs("--all --timestamps --tail 1");

@@ -90,7 +90,7 @@ pub struct Agent {
     doctor: Doctor,
     paths: PathMonitor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
-    local_state: LocalState,
+    local: LocalState,
     fatal: watch::Sender<Option<String>>,
 }
 
@@ -110,16 +110,7 @@ impl Agent {
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
         let reports = StatusQueue::new(task_store.clone());
-        let doctor = Doctor {
-            credentials: config.credentials.clone(),
-            networks: networks.clone(),
-            paths: paths.clone(),
-            node_info: Arc::new(config.node_info.clone()),
-            assignments: assignments.clone(),
-            session: session.clone(),
-            disk: config.disk.clone(),
-            reports: reports.clone(),
-        };
+        let doctor = doctor(&config, &networks, &paths, &assignments, &session, &reports);
         let executor = Arc::new(NodeExecutor::new(NodeContext {
             engine: config.engine.clone(),
             networks: networks.clone(),
@@ -164,18 +155,8 @@ impl Agent {
         };
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
-        let local_state = LocalState { reports, assignments: assignments.clone() };
-        Ok(Self {
-            cancel,
-            tracker,
-            session,
-            fetcher,
-            doctor,
-            paths,
-            assignments,
-            local_state,
-            fatal,
-        })
+        let local = LocalState { reports, assignments: assignments.clone() };
+        Ok(Self { cancel, tracker, session, fetcher, doctor, paths, assignments, local, fatal })
     }
 
     /// Returns a receiver for the session state and the latest information from the managers.
@@ -216,7 +197,7 @@ impl Agent {
 
     /// Returns a handle to the node's assigned tasks and their status.
     pub fn local_state(&self) -> LocalState {
-        self.local_state.clone()
+        self.local.clone()
     }
 
     /// Returns a receiver for the latest assignments.
@@ -236,6 +217,26 @@ fn fetcher(
         assignments.clone(),
         session.clone(),
     )
+}
+
+fn doctor(
+    config: &AgentConfig,
+    networks: &Networks,
+    paths: &PathMonitor,
+    assignments: &watch::Receiver<Option<Arc<Assignments>>>,
+    session: &watch::Receiver<SessionState>,
+    reports: &StatusQueue,
+) -> Doctor {
+    Doctor {
+        credentials: config.credentials.clone(),
+        networks: networks.clone(),
+        paths: paths.clone(),
+        node_info: Arc::new(config.node_info.clone()),
+        assignments: assignments.clone(),
+        session: session.clone(),
+        disk: config.disk.clone(),
+        reports: reports.clone(),
+    }
 }
 
 /// Restores the networks from the cached assignments. Also returns the cache.

@@ -32,7 +32,7 @@ pub async fn serve(stream: impl Stream, routes: Routes, auditor: Auditor) {
         .initial_connection_window_size(CONNECTION_WINDOW)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     if let Err(error) = connection.await {
-        tracing::debug!(%error, "build client connection closed unexpectedly");
+        tracing::debug!(%error, "connection to build client closed unexpectedly");
     }
 }
 
@@ -53,7 +53,7 @@ impl SessionChannel {
             .await?;
         let driver = async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "build client session closed unexpectedly");
+                tracing::debug!(%error, "session with build client closed unexpectedly");
             }
         };
         Ok((Self(sender), driver))

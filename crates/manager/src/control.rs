@@ -81,7 +81,8 @@ control! {
     get_cluster(GetClusterRequest) -> GetClusterResponse = cluster::get;
     update_cluster(UpdateClusterRequest) -> UpdateClusterResponse = cluster::update;
     get_unlock_key(GetUnlockKeyRequest) -> GetUnlockKeyResponse = cluster::keys::get_unlock_key;
-    get_recovery_key(GetRecoveryKeyRequest) -> GetRecoveryKeyResponse = cluster::keys::get_recovery_key;
+    get_recovery_key(GetRecoveryKeyRequest) -> GetRecoveryKeyResponse =
+        cluster::keys::get_recovery_key;
     rotate_root_ca(RotateRootCaRequest) -> RotateRootCaResponse = cluster::root_ca::rotate;
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create;
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove;
@@ -101,7 +102,8 @@ control! {
     get_service(GetServiceRequest) -> GetServiceResponse = service::get;
     update_service(UpdateServiceRequest) -> UpdateServiceResponse = service::update;
     remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
-    batch_update_services(BatchUpdateServicesRequest) -> BatchUpdateServicesResponse = service::batch_update;
+    batch_update_services(BatchUpdateServicesRequest) -> BatchUpdateServicesResponse =
+        service::batch_update;
 
     list_tasks(ListTasksRequest) -> ListTasksResponse = task::list;
     get_task(GetTaskRequest) -> GetTaskResponse = task::get;

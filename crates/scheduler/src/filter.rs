@@ -39,7 +39,7 @@ pub(crate) struct Requirements {
     /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control API rejects such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
     pub(crate) platforms: Vec<(String, String)>,
-    /// Kind and name of the required drivers that are not built in.
+    /// Kind and name of the required drivers, excluding built-in drivers.
     pub(crate) drivers: Vec<(&'static str, String)>,
     /// Features used by the spec that older nodes would ignore.
     pub(crate) features: Vec<&'static Feature>,

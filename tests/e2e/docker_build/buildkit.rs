@@ -23,12 +23,12 @@ fn supports_stages_secrets_logs_and_incremental_context() {
         WORKDIR /src\n\
         COPY . .\n\
         RUN --mount=type=secret,id=key ls -A > list; \
-            echo \"$VERSION $(cat /run/secrets/key)\" | tee said\n\
+            echo \"$VERSION $(cat /run/secrets/key)\" | tee message\n\
         FROM busybox AS unused\n\
         RUN exit 1\n\
         FROM busybox\n\
         COPY --from=build /src /app/\n\
-        CMD [\"sh\", \"-c\", \"cat /app/said /app/list | xargs\"]\n";
+        CMD [\"sh\", \"-c\", \"cat /app/message /app/list | xargs\"]\n";
     let large = "x".repeat(3_000_000);
     docker.write(&[
         ("app/Dockerfile", dockerfile),
@@ -146,9 +146,9 @@ fn reports_error_lines_and_rejects_unsupported_options() {
         assert!(output.contains(reason), "{dockerfile}: {output}");
     }
     assert_eq!(docker.run("docker ps -aq; docker images -q app").ok(), "");
-    docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
-    let line = "\"$program\" build --progress plain app > told 2>&1 & \
-                until grep -q ' begun$' told; do sleep 0.1; done; docker ps -aq; kill $!";
+    docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
+    let line = "\"$program\" build --progress plain app > output 2>&1 & \
+                until grep -q ' started$' output; do sleep 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
     eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),

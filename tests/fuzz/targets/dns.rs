@@ -10,7 +10,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use libfuzzer_sys::fuzz_target;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use swarm_dns::answer::{Decision, Transport, answer, refusal};
+use swarm_dns::handler::{Decision, Transport, error_response, handle_query};
 use swarm_dns::{Cache, Zone};
 
 /// Maximum size of a UDP reply in bytes.
@@ -40,11 +40,13 @@ fuzz_target!(|input: &[u8]| {
         _ => (Transport::Tcp, usize::from(u16::MAX)),
     };
     let mut random = StdRng::seed_from_u64(1);
-    if let Decision::Reply(reply) = answer(query, transport, &ZONES, flags >> 1 & 1, &mut random) {
+    if let Decision::Reply(reply) =
+        handle_query(query, transport, &ZONES, flags >> 1 & 1, &mut random)
+    {
         assert!(reply.len() <= max_len && reply[..2] == query[..2]);
         Message::from_vec(&reply).expect("reply should be well-formed");
     }
-    let _ = refusal(query, ResponseCode::ServFail);
+    let _ = error_response(query, ResponseCode::ServFail);
     let (cache, now) = (Cache::default(), Instant::now());
     cache.put(&SERVERS, transport, query, upstream, now);
     if let Some(cached) = cache.get(&SERVERS, transport, query, now + Duration::from_millis(1)) {

@@ -119,7 +119,9 @@ impl Agent {
         self.tasks.values_mut().for_each(|task| task.is_reported = false);
         loop {
             tokio::select! {
-                message = assignments.next() => self.apply_assignments(message.ok_or_else(closed)??),
+                message = assignments.next() => {
+                    self.apply_assignments(message.ok_or_else(closed)??);
+                }
                 message = session.next() => drop(message.ok_or_else(closed)??),
                 () = tokio::time::sleep(TICK) => {
                     if self.world.faults_enabled() && self.world.chance(0.01) {

@@ -36,7 +36,8 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "old-leader",
-        description: "a leader without quorum can reach one member of a quorum (databendlabs/openraft#2080)",
+        description: "a leader without quorum can reach one member of a quorum \
+                      (databendlabs/openraft#2080)",
         settings: |_| Settings::default(),
         run: |world, _| Box::pin(old_leader::run(world)),
     },
@@ -66,7 +67,8 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "fleet",
-        description: "one manager and hundreds of agents with crashes and late or duplicate reports",
+        description: "one manager and hundreds of agents with crashes and late or duplicate \
+                      reports",
         settings: fleet::settings,
         run: |world, options| Box::pin(fleet::run(world, options)),
     },

@@ -142,5 +142,5 @@ impl ImageSource {
 }
 
 fn denied(caller: &str) -> Status {
-    Status::permission_denied(format!("node {caller} may fetch only the images of its own tasks"))
+    Status::permission_denied(format!("node {caller} may fetch only the images of its tasks"))
 }

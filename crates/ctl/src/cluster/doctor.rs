@@ -182,7 +182,13 @@ mod tests {
         });
         report.skipped_checks.push("node w2".into());
         assert!(!is_healthy(&report));
-        let expected = "w1: 1 problem (checked 12 addresses, 4 names)\n  repaired since startup: 2 route\n  name web.net: no response\n    restart swarmd\nnot checked: node w2";
+        let expected = concat!(
+            "w1: 1 problem (checked 12 addresses, 4 names)\n",
+            "  repaired since startup: 2 route\n",
+            "  name web.net: no response\n",
+            "    restart swarmd\n",
+            "not checked: node w2",
+        );
         assert_eq!(pretty(&report), expected);
         assert_eq!(to_json(&report)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
     }

@@ -44,7 +44,7 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
         return arg
             .add(ArgValueCompleter::new(move |prefix: &OsStr| complete_cp_path(prefix, &target)));
     }
-    if ["DEST", "DIR", "FILE", "FOLDER", "PATH"].iter().any(|path| value.starts_with(path)) {
+    if ["DEST", "DIR", "FILE", "PATH"].iter().any(|path| value.starts_with(path)) {
         return arg.value_hint(ValueHint::AnyPath);
     }
     let kinds = value_kinds(&value);

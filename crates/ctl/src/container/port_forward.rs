@@ -132,12 +132,14 @@ impl Forwarder {
     async fn serve(&self, listener: &TcpListener, port: u16) {
         let mut connections = FuturesUnordered::new();
         loop {
+            let has_capacity = connections.len() < MAX_CONNECTIONS;
             tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                accepted = listener.accept(), if has_capacity => match accepted {
                     Ok((stream, _)) => connections.push(self.forward(stream, port)),
                     Err(error) => {
                         output::diagnostic(format_args!(
-                            "warning: failed to accept connection: {error}"));
+                            "warning: failed to accept connection: {error}"
+                        ));
                         sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },

@@ -59,7 +59,7 @@ impl BuildCache {
             read => {
                 let bytes = read.context(|| format!("read {}", path.display()))?;
                 parse_json(&bytes, "build cache").unwrap_or_else(|error| {
-                    tracing::warn!(%error, "build cache is corrupt; starting with an empty cache");
+                    tracing::warn!(%error, "failed to parse build cache; starting empty");
                     Vec::new()
                 })
             }

@@ -59,16 +59,17 @@ impl<R: Read> Read for LimitedReader<R> {
 /// Converts a tar read error. The `tar` crate echoes unparsable numeric fields, which can contain arbitrary bytes if the
 /// input is not an archive.
 pub(super) fn malformed(subject: &str, error: &io::Error) -> ImageError {
-    let message = error.to_string();
-    let reason = if message.starts_with("numeric field")
-        || message.starts_with("failed to read entire")
+    // The `tar` crate distinguishes these errors only by their text.
+    let tar_text = error.to_string();
+    let reason = if tar_text.starts_with("numeric field")
+        || tar_text.starts_with("failed to read entire")
     {
         "not a valid tar archive".to_owned()
-    } else if error.kind() == io::ErrorKind::UnexpectedEof || message.starts_with("unexpected EOF")
+    } else if error.kind() == io::ErrorKind::UnexpectedEof || tar_text.starts_with("unexpected EOF")
     {
         "unexpected end of archive".to_owned()
     } else {
-        excerpt(message)
+        excerpt(tar_text)
     };
     ImageError::Invalid(format!("{subject}: {reason}"))
 }

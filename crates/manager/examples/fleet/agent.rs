@@ -50,13 +50,16 @@ async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
     let mut updates = Vec::new();
     loop {
         tokio::select! {
-            message = assignments.next() => queue_updates(message.ok_or_else(closed)??, &mut updates),
+            message = assignments.next() => {
+                queue_updates(message.ok_or_else(closed)??, &mut updates);
+            }
             message = session.next() => drop(message.ok_or_else(closed)??),
             () = tokio::time::sleep_until(next_heartbeat) => {
                 let request =
                     HeartbeatRequest { session_id: session_id.clone(), ..Default::default() };
-                let response = dispatcher.heartbeat(node_request(node_id, request)).await?.into_inner();
-                next_heartbeat = tokio::time::Instant::now() + response.period.as_ref().map_or(RETRY_DELAY, to_std);
+                let response = dispatcher.heartbeat(node_request(node_id, request)).await?;
+                let period = response.get_ref().period.as_ref().map_or(RETRY_DELAY, to_std);
+                next_heartbeat = tokio::time::Instant::now() + period;
             }
             () = tokio::time::sleep(STATUS_BATCH_DELAY), if !updates.is_empty() => {
                 let (session_id, updates) = (session_id.clone(), std::mem::take(&mut updates));

@@ -39,20 +39,24 @@ subjects! { view;
     RemoveStackQuotaRequest(request) => stack_quota::subject(&request.stack);
     UpdateNodeRequest(request) => node(view, &request.node_id);
     RemoveNodeRequest(request) => node(view, &request.node);
-    CreateServiceRequest(request) => describe_new::<Service>(request.spec.as_ref().map(ServiceSpec::name));
+    CreateServiceRequest(request) =>
+        describe_new::<Service>(request.spec.as_ref().map(ServiceSpec::name));
     UpdateServiceRequest(request) => describe_existing::<Service>(view, &request.service_id);
     RemoveServiceRequest(request) => describe_existing::<Service>(view, &request.service);
     BatchUpdateServicesRequest(request) => services(view, request);
     ConnectTaskRequest(request) => format!("task {}", request.task);
     DisconnectTaskRequest(request) => format!("task {}", request.task);
     RebalanceRequest(_request) => "cluster".into();
-    CreateNetworkRequest(request) => describe_new::<Network>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    CreateNetworkRequest(request) =>
+        describe_new::<Network>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateNetworkRequest(request) => describe_existing::<Network>(view, &request.network_id);
     RemoveNetworkRequest(request) => describe_existing::<Network>(view, &request.network);
-    CreateSecretRequest(request) => describe_new::<Secret>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    CreateSecretRequest(request) =>
+        describe_new::<Secret>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateSecretRequest(request) => describe_existing::<Secret>(view, &request.secret_id);
     RemoveSecretRequest(request) => describe_existing::<Secret>(view, &request.secret);
-    CreateConfigRequest(request) => describe_new::<Config>(spec_name(request.spec.as_ref(), |s| &s.annotations));
+    CreateConfigRequest(request) =>
+        describe_new::<Config>(spec_name(request.spec.as_ref(), |s| &s.annotations));
     UpdateConfigRequest(request) => describe_existing::<Config>(view, &request.config_id);
     RemoveConfigRequest(request) => describe_existing::<Config>(view, &request.config);
 }

@@ -22,7 +22,7 @@ impl image_authorization_server::ImageAuthorization for ImageAuthorizationServic
 }
 
 fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResponse {
-    // A node reports the state of its own tasks, so the desired state must be checked too.
+    // The task state is reported by the node itself, so the desired state must be checked too.
     let task = view.get::<Task>(&request.task_id).filter(|task| {
         task.node_id == request.node_id
             && view.get::<Node>(&task.node_id).is_some()

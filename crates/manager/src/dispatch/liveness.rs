@@ -53,7 +53,10 @@ pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
         // Extend the deadlines if this manager was too busy to process heartbeats.
         let late = due.elapsed();
         if late > interval {
-            tracing::warn!(delay = ?late, "node liveness check was delayed; manager may be overloaded");
+            tracing::warn!(
+                delay = ?late,
+                "node liveness check was delayed; manager may be overloaded"
+            );
             shared.sessions.extend_for_stall(late, grace(&shared.store.view()));
             missing_since.values_mut().for_each(|since| *since += late);
         }

@@ -204,56 +204,15 @@ pub(super) async fn record_heartbeat(
             validate_node::check_key_ownership(&view, node, keys, session.remote)?;
         }
     }
-    let apply_heartbeat = |view: &View| {
-        let node = view.get::<Node>(&session.node_id)?;
-        let mut updated = node.clone();
-        if let Some(description) =
-            heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
-        {
-            // Addresses are validated, and can change, only at registration.
-            let NodeDescription { data_path_addr, listen_addr, tls, .. } =
-                updated.description.take().unwrap_or_default();
-            updated.description = Some(NodeDescription {
-                data_path_addr,
-                listen_addr,
-                tls,
-                ..sanitize(description, node)
-            });
-            hostname::claim(view, node, &mut updated, None);
-        }
-        if let Some(tls) = heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_limit(*tls))
-        {
-            updated.description.get_or_insert_default().tls = Some(tls.clone());
-        }
-        if !heartbeat.tunnel_keys.is_empty() {
-            updated
-                .description
-                .get_or_insert_default()
-                .tunnel_keys
-                .clone_from(&heartbeat.tunnel_keys);
-        }
-        let stored = updated.status.as_ref().map_or(0, |s| s.clock_skew_ms);
-        if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
-            updated.status.get_or_insert_default().clock_skew_ms = skew;
-        }
-        // Available space changes constantly, so the node reports it only when relevant.
-        if let Some(disk) =
-            heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_limit(*disk))
-        {
-            let stored = &mut updated.status.get_or_insert_default().disk;
-            if stored.clone().unwrap_or_default() != *disk {
-                *stored = Some(disk.clone());
-            }
-        }
-        (updated != *node).then_some(updated)
-    };
-    if apply_heartbeat(&view).is_none() || !session.try_reserve_write() {
+    if apply_heartbeat(&view, session, heartbeat).is_none() || !session.try_reserve_write() {
         return Ok(());
     }
     shared
         .store
         .transact(shared.clock.now_nanos(), |tx| {
-            let Some(updated) = apply_heartbeat(tx.view()) else { return Ok(()) };
+            let Some(updated) = apply_heartbeat(tx.view(), session, heartbeat) else {
+                return Ok(());
+            };
             let stored = tx.view().get::<Node>(&session.node_id).cloned();
             let renamed = stored.filter(|stored| stored.hostname() != updated.hostname());
             tx.update(updated)?;
@@ -263,6 +222,45 @@ pub(super) async fn record_heartbeat(
             Ok(())
         })
         .await
+}
+
+/// Returns the node with the heartbeat's changes applied, or `None` if the node is unchanged or was removed.
+fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Option<Node> {
+    let node = view.get::<Node>(&session.node_id)?;
+    let mut updated = node.clone();
+    if let Some(description) =
+        heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
+    {
+        // Addresses are validated, and can change, only at registration.
+        let NodeDescription { data_path_addr, listen_addr, tls, .. } =
+            updated.description.take().unwrap_or_default();
+        updated.description = Some(NodeDescription {
+            data_path_addr,
+            listen_addr,
+            tls,
+            ..sanitize(description, node)
+        });
+        hostname::claim(view, node, &mut updated, None);
+    }
+    if let Some(tls) = heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_limit(*tls)) {
+        updated.description.get_or_insert_default().tls = Some(tls.clone());
+    }
+    if !heartbeat.tunnel_keys.is_empty() {
+        updated.description.get_or_insert_default().tunnel_keys.clone_from(&heartbeat.tunnel_keys);
+    }
+    let stored = updated.status.as_ref().map_or(0, |s| s.clock_skew_ms);
+    if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
+        updated.status.get_or_insert_default().clock_skew_ms = skew;
+    }
+    // Available space changes constantly, so the node reports it only when relevant.
+    if let Some(disk) = heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_limit(*disk))
+    {
+        let stored = &mut updated.status.get_or_insert_default().disk;
+        if stored.clone().unwrap_or_default() != *disk {
+            *stored = Some(disk.clone());
+        }
+    }
+    (updated != *node).then_some(updated)
 }
 
 /// Returns the skew to store, or `None` if it does not differ significantly from `stored`.

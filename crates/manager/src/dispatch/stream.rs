@@ -49,7 +49,9 @@ pub(super) async fn session(
         }
         tokio::select! {
             () = session.renew.notified() => {}
-            () = session.closed.cancelled() => return send_final(&sender, Status::unavailable(SESSION_INVALID)),
+            () = session.closed.cancelled() => {
+                return send_final(&sender, Status::unavailable(SESSION_INVALID));
+            }
             () = sender.closed() => return handle_disconnect(&shared, &session).await,
         }
     }
@@ -70,7 +72,10 @@ async fn push<T>(
     message: T,
 ) -> SendOutcome {
     tokio::select! {
-        result = sender.send(Ok(message)) => if result.is_ok() { SendOutcome::Sent } else { SendOutcome::Disconnected },
+        result = sender.send(Ok(message)) => match result {
+            Ok(()) => SendOutcome::Sent,
+            Err(_) => SendOutcome::Disconnected,
+        },
         () = session.closed.cancelled() => SendOutcome::SessionClosed,
     }
 }
@@ -110,7 +115,9 @@ pub(super) async fn assignments(
     loop {
         tokio::select! {
             () = session.changed.notified() => {}
-            () = session.closed.cancelled() => return send_final(&sender, Status::unavailable(SESSION_INVALID)),
+            () = session.closed.cancelled() => {
+                return send_final(&sender, Status::unavailable(SESSION_INVALID));
+            }
             () = sender.closed() => return,
         }
         for message in incremental_messages(&shared, &session, &mut sent).await {

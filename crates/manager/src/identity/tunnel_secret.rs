@@ -56,9 +56,10 @@ pub async fn run(store: Store, clock: Clock, cancel: CancellationToken) -> Resul
                 Err(err) => tracing::warn!(%err, "failed to rotate tunnel secret"),
             }
         }
+        let delay = remaining.unwrap_or(CHECK_INTERVAL).clamp(RETRY_DELAY, CHECK_INTERVAL);
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep(remaining.map_or(CHECK_INTERVAL, |delay| delay.clamp(RETRY_DELAY, CHECK_INTERVAL))) => {}
+            () = tokio::time::sleep(delay) => {}
             () = wait_for_cluster_change(&mut commits) => {}
         }
     }

@@ -38,7 +38,7 @@ impl Id {
         length <= MAX_BYTES && self.0[..length] == prefix.0[..length]
     }
 
-    fn to_u64s(&self) -> [u64; 4] {
+    fn as_u64s(&self) -> [u64; 4] {
         let (chunks, _) = self.0.as_chunks();
         std::array::from_fn(|index| chunks.get(index).copied().map_or(0, u64::from_be_bytes))
     }
@@ -62,7 +62,7 @@ impl PartialOrd for Id {
 
 impl Ord for Id {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.to_u64s().cmp(&other.to_u64s())
+        self.as_u64s().cmp(&other.as_u64s())
     }
 }
 

@@ -110,15 +110,16 @@ proptest! {
             prop_assert!(rounds < 200, "rebalancing should terminate");
             for (name, node, n) in &mut layout {
                 if task_move.task_id.starts_with(*name) {
-                    *n = *n + usize::from(*node == task_move.to) - usize::from(*node == task_move.from);
+                    *n += usize::from(*node == task_move.to);
+                    *n -= usize::from(*node == task_move.from);
                 }
             }
         }
         for name in &names {
-            let per_node = layout.iter().filter(|(service, ..)| service == name).map(|entry| entry.2);
-            let per_node: Vec<usize> = per_node.collect();
-            prop_assert!(per_node.iter().max().unwrap() - per_node.iter().min().unwrap() <= 1,
-                "{layout:?}");
+            let entries = layout.iter().filter(|(service, ..)| service == name);
+            let per_node: Vec<usize> = entries.map(|entry| entry.2).collect();
+            let spread = per_node.iter().max().unwrap() - per_node.iter().min().unwrap();
+            prop_assert!(spread <= 1, "{layout:?}");
         }
     }
 }

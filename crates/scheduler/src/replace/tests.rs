@@ -130,7 +130,8 @@ proptest! {
             let old = (format!("t{i}"), names[*node]);
             let old = (old.0.as_str(), old.1);
             let outcome = replace_task(&mut cached, (&spec, &[]), old, *may_overlap);
-            prop_assert_eq!(&outcome, &replace_task(&mut uncached, (&spec, &[]), old, *may_overlap));
+            let expected = replace_task(&mut uncached, (&spec, &[]), old, *may_overlap);
+            prop_assert_eq!(&outcome, &expected);
             prop_assert_eq!(&cached, &uncached);
             prop_assert!(cached.node(old.1).unwrap().tasks.contains_key(old.0));
         }

@@ -276,7 +276,9 @@ fn skips_node_without_required_driver() {
 proptest! {
     #[test]
     fn fills_available_capacity_without_overcommit(
-        sizes in prop::collection::vec(0i64..20, 1..8), reservation in 1i64..7, replicas in 0usize..40,
+        sizes in prop::collection::vec(0i64..20, 1..8),
+        reservation in 1i64..7,
+        replicas in 0usize..40,
     ) {
         let nodes = sizes.iter().enumerate().map(|(i, s)| with_memory(&format!("n{i}"), *s));
         let actual = schedule_tasks(&mut cluster(nodes), &reserving(reservation), &[], replicas);

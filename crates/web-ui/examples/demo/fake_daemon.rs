@@ -17,16 +17,16 @@ use tower::Service;
 
 use crate::fake_cluster::FakeCluster;
 
-type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+type CallFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 /// Returns a gRPC service backed by `world`.
 pub fn service(
     world: FakeCluster,
-) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
+) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = CallFuture>
 + Clone
 + Send
 + 'static {
-    tower::service_fn(move |request: Request<Body>| -> ResponseFuture {
+    tower::service_fn(move |request: Request<Body>| -> CallFuture {
         let world = world.clone();
         Box::pin(async move {
             let path = request.uri().path().trim_start_matches("/swarm.v1.").to_owned();

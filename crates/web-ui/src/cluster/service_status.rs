@@ -54,8 +54,8 @@ impl<'a> ServiceStatus<'a> {
         let describe = |state: &str| match status.message.as_str() {
             "" | "rollback completed" => state.to_owned(),
             // The managers' messages already start with the state.
-            message if message.starts_with(state) => message.to_owned(),
-            message => format!("{state}: {message}"),
+            detail if detail.starts_with(state) => detail.to_owned(),
+            detail => format!("{state}: {detail}"),
         };
         match status.state() {
             UpdateState::UpdateNone | UpdateState::UpdateCompleted => None,

@@ -107,8 +107,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn matches_reference_implementation(bytes in proptest::collection::vec(any::<u8>(), 0..3000)) {
-            prop_assert_eq!(u16::from_be_bytes(Sum::default().add_bytes(&bytes).finish()), reference_checksum(&bytes));
+        fn matches_reference_implementation(
+            bytes in proptest::collection::vec(any::<u8>(), 0..3000),
+        ) {
+            let actual = u16::from_be_bytes(Sum::default().add_bytes(&bytes).finish());
+            prop_assert_eq!(actual, reference_checksum(&bytes));
         }
     }
 

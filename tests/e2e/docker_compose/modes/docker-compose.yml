@@ -7,7 +7,7 @@ services:
     command: sh -c 'hostname; exec sleep 1000'
     restart: unless-stopped
     stop_signal: SIGKILL
-  beside:
+  sidecar:
     image: busybox
     network_mode: "service:host"
     command: sleep 1000

@@ -128,15 +128,18 @@ impl LogReader<'_> {
             Err(status) => return Ok(StreamEnd::Failed(status)),
         };
         loop {
+            let deadline = self.lines.next_deadline().filter(|_| self.flags.follow);
             let message = tokio::select! {
-                message = next_message(&mut stream, self.lines.next_deadline().filter(|_| self.flags.follow)) => {
+                message = next_message(&mut stream, deadline) => {
                     match message {
                         Ok(Some(message)) => message,
                         Ok(None) => return Ok(StreamEnd::Complete),
                         Err(status) => return Ok(StreamEnd::Failed(status)),
                     }
                 }
-                Some(service) = next_service(&mut self.new_services) => return Ok(StreamEnd::ServiceAdded(service)),
+                Some(service) = next_service(&mut self.new_services) => {
+                    return Ok(StreamEnd::ServiceAdded(service));
+                }
             };
             message.messages.into_iter().for_each(|part| self.lines.push(part, Instant::now()));
             for read_error in message.read_errors {

@@ -81,7 +81,7 @@ async fn drain_skips_down_and_unrelated_nodes() {
     let (mut to_a, _to_b) = (term.assignments(&a).await, term.assignments(&b).await);
     term.apply(&a, read(&mut to_a).await).await;
     // No node is on that network.
-    term.drained(&a, "elsewhere").await.unwrap();
+    term.drained(&a, "unused").await.unwrap();
     let beat = async |other: Option<&Agent>| loop {
         term.apply(&a, u64::MAX).await;
         term.heartbeat(&a).await.unwrap();

@@ -119,7 +119,7 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
 async fn replaces_leftovers_from_crash() {
     let world = World::new(1).await;
     let host_links = Links::open(&world.hosts[0].ns).await.unwrap();
-    let other_ns = world.scratch.ns("elsewhere").await;
+    let other_ns = world.scratch.ns("unrelated").await;
     let other_links = Links::open(&other_ns).await.unwrap();
     let stray = |name| Veth {
         name,

@@ -77,16 +77,16 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
     }
     // The route to the node's address uses another link, so the frame fails the reverse path check.
     for command in [
-        "ip link add elsewhere type veth peer name other-end",
-        "ip link set elsewhere up",
+        "ip link add detour type veth peer name other-end",
+        "ip link set detour up",
         "ip link set other-end up",
-        "ip route add 192.0.2.100/32 dev elsewhere",
+        "ip route add 192.0.2.100/32 dev detour",
     ] {
         run_command(&world.hosts[1].ns, command).await;
     }
     send_spoofed(&world.client, underlay(1)).await;
     assert!(!is_delivered(), "frame from the wrong link should be dropped");
-    run_command(&world.hosts[1].ns, "ip link delete elsewhere").await;
+    run_command(&world.hosts[1].ns, "ip link delete detour").await;
     world.set_nodes(&[]).await;
     send_spoofed(&world.client, underlay(1)).await;
     assert!(!is_delivered(), "frame from a removed node should be dropped");

@@ -128,7 +128,8 @@ proptest! {
         services in prop::collection::vec(any_service(), 1..6),
         binpack in any::<bool>(),
     ) {
-        let mut fast = cluster(nodes.into_iter().enumerate().map(|(number, n)| build_node(number, n)));
+        let mut fast =
+            cluster(nodes.into_iter().enumerate().map(|(number, n)| build_node(number, n)));
         fast.strategy =
             if binpack { PlacementStrategy::Binpack } else { PlacementStrategy::Spread };
         history(&mut fast, &old);
@@ -140,7 +141,8 @@ proptest! {
             let ids = (0..params.6).map(|task| format!("new{at}-{task}")).collect::<Vec<_>>();
             (format!("s{}", params.0), ids)
         };
-        let names: Vec<_> = services.iter().enumerate().map(|(at, params)| named(at, params)).collect();
+        let names: Vec<_> =
+            services.iter().enumerate().map(|(at, params)| named(at, params)).collect();
         let groups: Vec<Group<'_>> = services.iter().zip(&specs).zip(&names)
             .map(|((params, spec), (service_id, ids))| Group {
                 service_id,
