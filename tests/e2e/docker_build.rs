@@ -209,8 +209,8 @@ fn client_disconnect_cancels_build() {
     let Some(docker) = Docker::start() else { return };
     docker.write(&[("app/Dockerfile", "FROM busybox\nRUN echo started; sleep 1000\n")]);
     // Bypass the shell function; otherwise `kill` would only hit the CLI's parent subshell.
-    let line = "\"$program\" build app > output 2>&1 & \
-                until grep -qx started output; do sleep 0.1; done; docker ps -aq; kill $!";
+    let line = "\"$program\" build app > output 2>&1 & until grep -qx started output; do sleep \
+                0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
     eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
         none if none.is_empty() => Ok(()),

@@ -25,9 +25,8 @@ pub enum LogDriverError {
     Option(String),
     /// The option value is invalid.
     #[error(
-        "invalid log option {key}={value}: expected a size such as 10m for max-size, a number \
-         from 1 \
-         to 1000 for max-file"
+        "invalid log option {key}={value}: expected a size such as 10m for max-size, a number from \
+         1 to 1000 for max-file"
     )]
     Value {
         /// The option name.

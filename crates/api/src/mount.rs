@@ -20,8 +20,8 @@ pub fn is_exclusive_writer(mount: &Mount) -> bool {
 
 /// Hint shown for volumes that use a plugin.
 const PLUGIN_HINT: &str = "volume plugins are unavailable; remove the driver and its options to \
- use a node-local \
-     volume, or use the local driver with type, o and device, as for nfs or cifs";
+                           use a node-local volume, or use the local driver with type, o and \
+                           device, as for nfs or cifs";
 
 /// Checks that the volume driver is supported.
 pub fn check_driver(driver: &str) -> Result<(), MountError> {

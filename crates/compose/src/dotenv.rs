@@ -168,9 +168,8 @@ impl<'a> Parser<'a> {
         if let Some(value) = variables.get(name) {
             return (value.clone(), end);
         }
-        let warning = "dollar sign is treated literally because the variable it references is \
-         not set: \
-             use single quotes if this is intended";
+        let warning = "dollar sign is treated literally because the variable it references is not \
+                       set: use single quotes if this is intended";
         let warning = (start_line, warning.to_owned());
         if self.warnings.last() != Some(&warning) {
             self.warnings.push(warning);

@@ -189,8 +189,7 @@ impl Builder {
             Some(_) if node.is_null() => Ok(()),
             Some(root) if !root.is_null() => {
                 let message = "multiple YAML documents are not supported: use one file per \
-                 document and \
-                     pass each with -c";
+                               document and pass each with -c";
                 Err(syntax_error(&node.position, message))
             }
             _ => {

@@ -52,12 +52,10 @@ impl Error {
 
 /// Docker's error for a node that is not in a swarm. Clients match on its prefix.
 const NOT_IN_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \
- \"docker \
-     swarm join\" to connect this node to swarm and try again.";
-const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used \
- to view or \
-     modify cluster state. Please run this command on a manager node or promote the current node \
-     to a manager.";
+                            \"docker swarm join\" to connect this node to swarm and try again.";
+const NOT_MANAGER_WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to \
+                                  view or modify cluster state. Please run this command on a \
+                                  manager node or promote the current node to a manager.";
 
 impl From<Status> for Error {
     /// Maps gRPC codes to the same HTTP status codes as Docker.
@@ -174,8 +172,7 @@ impl From<CallError> for Error {
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
                 let message = "the change may or may not have been applied: check the current \
-                 state \
-                     before retrying";
+                               state before retrying";
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{message} ({cause})"))
             }
         }

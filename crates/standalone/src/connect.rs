@@ -26,9 +26,8 @@ impl Containers {
             NetworkMode::Private => {}
             NetworkMode::None => settings.network = NetworkMode::Private,
             NetworkMode::Host | NetworkMode::Container(_) => {
-                let message = "container cannot be disconnected from host network or connected \
-                 to another \
-                     network while it shares a network namespace";
+                let message = "container cannot be disconnected from host network or connected to \
+                               another network while it shares a network namespace";
                 return Err(ContainersError::Invalid(message.to_owned()));
             }
         }

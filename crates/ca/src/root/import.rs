@@ -80,9 +80,8 @@ fn read_key(key_pem: &str) -> Result<Zeroizing<KeyPair>, CaError> {
     }
     // Discard the parser error because it could contain key material.
     let invalid = |_| {
-        let message = "expected a PEM-encoded ECDSA, RSA or Ed25519 private key in PKCS#8, SEC \
-         1 or \
-             PKCS#1 format";
+        let message = "expected a PEM-encoded ECDSA, RSA or Ed25519 private key in PKCS#8, SEC 1 \
+                       or PKCS#1 format";
         CaError::malformed(KEY, message)
     };
     KeyPair::from_pem(key_pem).map(Zeroizing::new).map_err(invalid)

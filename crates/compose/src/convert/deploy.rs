@@ -109,8 +109,8 @@ impl<'a> Converter<'a> {
             let view = short_form?;
             if view.node.scalar() == Some("no") {
                 let message = "\"no\" does not set a restart policy in a cluster, so tasks are \
-                 still \
-                     restarted: to run them once, set deploy.restart_policy.condition: none";
+                               still restarted: to run them once, set \
+                               deploy.restart_policy.condition: none";
                 self.report.warn(&view.node.position, &view.path, message);
             }
             return self.report.record(parse_restart(&view)).flatten();

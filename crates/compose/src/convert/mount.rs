@@ -57,9 +57,9 @@ impl<'a> Converter<'a> {
             return;
         }
         self.warned_docker_socket = true;
-        let message = "this mount grants full access to the cluster's Docker API and therefore \
-         to every \
-             node: set deploy.x-docker-socket to read-only if write access is not required";
+        let message = "this mount grants full access to the cluster's Docker API and therefore to \
+                       every node: set deploy.x-docker-socket to read-only if write access is not \
+                       required";
         self.report.warn(&item.node.position, &item.path, message);
     }
 

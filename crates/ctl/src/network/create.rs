@@ -11,9 +11,9 @@ use crate::{labels, output};
 
 const OVERLAY: &str = "overlay";
 /// Error text for Docker's per-node network configuration flags.
-const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and macvlan networks \
- from the 'network create' \
-     options, and addresses are unique across nodes";
+const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and macvlan networks from \
+                                  the 'network create' options, and addresses are unique across \
+                                  nodes";
 
 /// Options for `network create`.
 #[derive(Args, Debug, Default)]

@@ -26,8 +26,7 @@ impl RmFlags {
         for network in self.networks {
             if !self.force && is_ingress(client, &network).await {
                 let warning = "WARNING! Removing the ingress network unpublishes all service \
-                 ports; make \
-                     sure that no node requires it";
+                               ports; make sure that no node requires it";
                 if !input::confirm(warning).await? {
                     continue;
                 }

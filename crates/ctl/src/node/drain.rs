@@ -151,8 +151,7 @@ mod tests {
         let replacement = task(1, TaskState::Pending, "no suitable node (1 node not available)");
         let status = DrainStatus::new(&remaining, &[remaining[0].clone(), replacement]);
         let expected = "2 tasks remaining: web.1, web.2 (web.1 is waiting: no suitable node (1 \
-         node not \
-             available))";
+                        node not available))";
         assert_eq!(status.to_string(), expected);
         assert!(DrainStatus::new(&remaining, &remaining).blockers.is_empty());
     }

@@ -178,15 +178,11 @@ async fn mount_errors_describe_conflict() {
         ),
         (
             vec![bind(&host, "/ro"), tmpfs("/ro/sub")],
-            "a tmpfs on /ro/sub: cannot create the mount point: \
-             read-only file system"
-                .to_owned(),
+            "a tmpfs on /ro/sub: cannot create the mount point: read-only file system".to_owned(),
         ),
         (
             vec![tmpfs("/etc/group/x")],
-            "a tmpfs on /etc/group/x: cannot create the mount point: \
-             not a directory"
-                .to_owned(),
+            "a tmpfs on /etc/group/x: cannot create the mount point: not a directory".to_owned(),
         ),
     ];
     for (mounts, expected) in cases {

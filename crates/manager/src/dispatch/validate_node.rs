@@ -47,8 +47,7 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
     {
         return Err(ApiError::Invalid(format!(
             "invalid platform: OS and architecture must each be at most {MAX_PLATFORM_LEN} \
-             letters, \
-             digits or underscores"
+             letters, digits or underscores"
         )));
     }
     let addr = &description.data_path_addr;

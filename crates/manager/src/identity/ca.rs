@@ -129,8 +129,7 @@ impl NodeCa {
     /// Returns the error for an invalid token. Valid tokens are never rate-limited.
     fn reject_token(&self, now: SystemTime) -> ApiError {
         let message = "a valid join token is necessary to join this cluster: run `swarmctl \
-         join-token \
-             worker` or `swarmctl join-token manager` on a manager";
+                       join-token worker` or `swarmctl join-token manager` on a manager";
         self.record_failure(now, ApiError::Denied(message.into()))
     }
 

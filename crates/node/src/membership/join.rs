@@ -22,12 +22,10 @@ const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Timeout for the node to become ready after `join`. Matches Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to \
- leave this \
-     swarm and join another one.";
+                                leave this swarm and join another one.";
 const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attempt to join the \
- swarm will \
-     continue in the background. Use the \"swarmctl info\" command to see the current swarm \
-     status of your node.";
+                              swarm will continue in the background. Use the \"swarmctl info\" \
+                              command to see the current swarm status of your node.";
 
 impl Membership {
     /// Creates a cluster with this node as its first manager. Returns the node ID.

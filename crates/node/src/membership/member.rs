@@ -43,10 +43,9 @@ use crate::state::settings::{RequestedAddresses, Settings};
 /// Services available to other nodes even if this node is not a manager.
 const PEER_SERVICES: [&str; 3] =
     ["/swarm.v1.Peer/", "/swarm.v1.ManagerDiscovery/", "/swarm.v1.NodeEngine/"];
-const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to \
- view or \
-     modify cluster state. Please run this command on a manager node or promote the current node \
-     to a manager.";
+const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view \
+                             or modify cluster state. Please run this command on a manager node or \
+                             promote the current node to a manager.";
 const MANAGER_STARTING: &str = "the manager on this node is starting";
 /// Delay before retrying a failed role change.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -15,9 +15,8 @@ use crate::state::settings::Settings;
 use crate::state::{StateDir, file};
 
 /// Error message returned on a worker.
-pub const NOT_A_MANAGER: &str = "this node is a worker: only managers store the cluster state, \
- so run this command on a \
-     manager";
+pub const NOT_A_MANAGER: &str = "this node is a worker: only managers store the cluster state, so \
+                                 run this command on a manager";
 /// Marker file in the new store directory, created after the store, identity and settings have been written.
 const READY_MARKER: &str = "ready";
 /// Marker file that prevents a `--force-new-cluster` flag left on the command line from taking effect again.

@@ -99,8 +99,8 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(200);
         assert_eq!(
             fill_times(&html, now),
-            "<p><time datetime=\"1970-01-01T00:01:00Z\">2 min</time>, \
-             <time datetime=\"1970-01-01T01:06:40Z\">in 1 h</time></p>"
+            "<p><time datetime=\"1970-01-01T00:01:00Z\">2 min</time>, <time \
+             datetime=\"1970-01-01T01:06:40Z\">in 1 h</time></p>"
         );
         assert_eq!(fill_times("plain", now), "plain");
     }

@@ -5,9 +5,8 @@ use std::path::Path;
 use super::{Empty, Healthcheck, ImageConfig};
 use crate::image::error::{ImageError, Result};
 
-const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, \
- ONBUILD, STOPSIGNAL, USER, \
-     VOLUME or WORKDIR";
+const SUPPORTED_INSTRUCTIONS: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, \
+                                      STOPSIGNAL, USER, VOLUME or WORKDIR";
 /// Instructions that are not allowed as `ONBUILD` triggers.
 const FORBIDDEN_TRIGGERS: [&str; 3] = ["FROM", "MAINTAINER", "ONBUILD"];
 /// Maximum number of ports in a range. A larger range is effectively a request to expose all ports.

@@ -230,9 +230,8 @@ pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiErr
         let networks = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
-                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
-                 {}, and task \
-                 {} is connected to both",
+                "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, \
+                 and task {} is connected to both",
                 network.name(),
                 other.name(),
                 task.slot_name()

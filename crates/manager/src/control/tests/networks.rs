@@ -37,8 +37,7 @@ async fn allows_overlap_unless_service_uses_both() {
     let request = CreateNetworkRequest { spec: Some(spec) };
     let warnings = network::create(&context, request).await.unwrap().warnings;
     let expected = "subnet 10.9.1.0/24 overlaps with subnet 10.9.0.0/16 of network front: a \
-     service cannot \
-         attach to both";
+                    service cannot attach to both";
     assert_eq!(warnings, [expected]);
     let both = service_on("both", &["front", "back"]);
     let error = service::create(&context, both).await.unwrap_err().to_string();
@@ -82,8 +81,7 @@ async fn warns_about_subnet_overlapping_host_route() {
         network::create(&context, request).await.unwrap().warnings
     };
     let expected = "subnet 10.0.32.0/20 overlaps with host route 10.0.32.0/24 on node w1 (and 1 \
-     more): \
-         containers in network db cannot reach hosts on that route";
+                    more): containers in network db cannot reach hosts on that route";
     assert_eq!(create("db", "10.0.32.0/20").await, [expected]);
     assert!(create("app", "10.0.64.0/20").await.is_empty());
 }
