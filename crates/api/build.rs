@@ -23,7 +23,7 @@ const FILES: [&str; 13] = [
 ];
 
 /// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
-const INTERNED_TEMPLATE: &str = ".swarm.v1.InternedTaskSpec";
+const INTERNED_TASK_SPEC: &str = ".swarm.v1.InternedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("../../proto");
@@ -32,9 +32,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The `rpc` module reads the method list from this file.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    intern_templates(&mut descriptors)?;
+    intern_task_spec(&mut descriptors)?;
     tonic_prost_build::configure()
-        .extern_path(INTERNED_TEMPLATE, "crate::interned::Interned<crate::TaskSpec>")
+        .extern_path(INTERNED_TASK_SPEC, "crate::interned::Interned<crate::TaskSpec>")
         // These messages contain secrets or keys; the `redact` module implements `Debug` for them.
         .skip_debug(
             [
@@ -69,17 +69,17 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.
-fn intern_templates(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
+fn intern_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     for file in &mut descriptors.file {
-        if let Some(template) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {
+        if let Some(task_spec) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {
             let name = Some("InternedTaskSpec".to_owned());
-            file.message_type.push(DescriptorProto { name, ..template.clone() });
+            file.message_type.push(DescriptorProto { name, ..task_spec.clone() });
         }
     }
     let mut messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
     let task = messages.find(|m| m.name() == "Task").ok_or("message Task not found")?;
     let spec =
         task.field.iter_mut().find(|f| f.name() == "spec").ok_or("field Task.spec not found")?;
-    spec.type_name = Some(INTERNED_TEMPLATE.to_owned());
+    spec.type_name = Some(INTERNED_TASK_SPEC.to_owned());
     Ok(())
 }

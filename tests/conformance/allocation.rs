@@ -13,7 +13,7 @@ use crate::spec::{minimal_spec, named, parse_port};
 const NOW: i64 = 1_000_000_000;
 /// Number of orchestration passes needed to complete allocation.
 const PASSES: usize = 5;
-const NEW: &str = "new";
+const NEW_SERVICE_ID: &str = "new";
 
 pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
@@ -36,15 +36,18 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
     let ports: Option<Vec<_>> =
         case.input.get("publish")?.as_array()?.iter().map(parse_port).collect();
     spec.endpoint.get_or_insert_default().ports = ports?;
-    add_service(&store, NEW, spec)?;
+    add_service(&store, NEW_SERVICE_ID, spec)?;
     let view = store.view();
-    let ports = view.get::<Service>(NEW)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let ports =
+        view.get::<Service>(NEW_SERVICE_ID)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     if !ports.is_empty() {
         let published: Vec<u32> = ports.iter().map(|port| port.published).collect();
         return Some(CaseResult::Value(json!({"ok": true, "published": published})));
     }
-    let reason =
-        view.tasks_of_service(NEW).find_map(status_message).unwrap_or("no port was allocated");
+    let reason = view
+        .tasks_by_service(NEW_SERVICE_ID)
+        .find_map(status_message)
+        .unwrap_or("no port was allocated");
     Some(CaseResult::rejected(reason))
 }
 

@@ -113,7 +113,7 @@ fn matches_expected(expect: &Value, actual: &Value) -> bool {
         }),
         (Value::Array(expect), Value::Array(actual)) => {
             expect.len() == actual.len()
-                && expect.iter().zip(actual).all(|(e, g)| matches_expected(e, g))
+                && expect.iter().zip(actual).all(|(e, a)| matches_expected(e, a))
         }
         (Value::Number(expect), Value::Number(actual)) => expect.as_f64() == actual.as_f64(),
         _ => expect == actual,

@@ -8,10 +8,10 @@ use swarm_api::{
 };
 
 use crate::case::{Case, CaseResult};
-use crate::world::{ExitCodeFn, NEW, OLD, SimError, World, service};
+use crate::world::{ExitCodeFn, NEW_IMAGE, OLD_IMAGE, SimError, World, service};
 
 /// Simulated duration that exceeds any delay or monitor period in a case.
-const SETTLE_TIME: usize = 120;
+const SETTLE_SECS: usize = 120;
 
 pub fn evaluate(case: &Case) -> CaseResult {
     let result = match case.op.as_str() {
@@ -57,8 +57,8 @@ impl Restart {
 
 fn run_restarts(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
     let mut world = World::new(spec, exit_code)?;
-    world.advance(SETTLE_TIME)?;
-    let restarts = world.started().saturating_sub(1);
+    world.advance(SETTLE_SECS)?;
+    let restarts = world.started_count().saturating_sub(1);
     Ok(json!({"restarted": restarts > 0, "restarts": restarts}))
 }
 
@@ -106,8 +106,8 @@ impl Update {
         });
         let exit_code: ExitCodeFn =
             match (self.new_image_always_fails, self.new_image_always_fails_after_first) {
-                (true, _) => |_, image| (image == NEW).then_some(1),
-                (_, true) => |nth, image| (image == NEW && nth > 1).then_some(1),
+                (true, _) => |_, image| (image == NEW_IMAGE).then_some(1),
+                (_, true) => |nth, image| (image == NEW_IMAGE && nth > 1).then_some(1),
                 _ => |_, _| None,
             };
         Some(run_update(spec, exit_code))
@@ -116,13 +116,13 @@ impl Update {
 
 fn run_update(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
     let mut world = World::new(spec, exit_code)?;
-    world.advance(SETTLE_TIME)?;
+    world.advance(SETTLE_SECS)?;
     (world.max_running, world.states) = (0, Vec::new());
     world.update()?;
-    world.advance(SETTLE_TIME * 10)?;
+    world.advance(SETTLE_SECS * 10)?;
     let image = match world.image().as_str() {
-        OLD => "old".to_owned(),
-        NEW => "new".to_owned(),
+        OLD_IMAGE => "old".to_owned(),
+        NEW_IMAGE => "new".to_owned(),
         other => other.to_owned(),
     };
     let states: Vec<&str> = world.states.iter().map(|state| state_name(*state)).collect();

@@ -27,13 +27,14 @@ pub fn evaluate(case: &Case) -> CaseResult {
 }
 
 fn fits(case: &Case) -> Option<CaseResult> {
-    let resources = |key: &str| case.input.get(key).and_then(Value::as_object).map(generic);
+    let resources =
+        |key: &str| case.input.get(key).and_then(Value::as_object).map(parse_generic_resources);
     let fits = resource::fits(&resources("reserve")?, &resources("node")?);
     Some(CaseResult::Value(json!(fits)))
 }
 
 /// Parses generic resources such as `{"gpu": 2}` or `{"gpu": ["g0", "g1"]}`.
-fn generic(kinds: &Map<String, Value>) -> Vec<GenericResource> {
+fn parse_generic_resources(kinds: &Map<String, Value>) -> Vec<GenericResource> {
     let parse = |(kind, amount): (&String, &Value)| {
         let names = amount.as_array().into_iter().flatten();
         GenericResource {
@@ -143,7 +144,7 @@ impl PlacementRequest {
         let preference = |spread: &String| PlacementPreference { spread: spread.clone() };
         spec.placement = Some(Placement {
             preferences: self.spread.iter().map(preference).collect(),
-            platforms: self.platforms.iter().map(|text| platform(text)).collect(),
+            platforms: self.platforms.iter().map(|text| parse_platform(text)).collect(),
             constraints: self.constraints.clone(),
             max_replicas: self.max_replicas,
         });
@@ -187,8 +188,8 @@ fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
             ("cpus", Value::Number(cpus)) => {
                 resources.nano_cpus = (cpus.as_f64().unwrap_or(0.0) * 1e9) as i64;
             }
-            ("generic", Value::Object(kinds)) => resources.generic = generic(kinds),
-            ("platform", Value::String(text)) => description.platform = Some(platform(text)),
+            ("generic", Value::Object(kinds)) => resources.generic = parse_generic_resources(kinds),
+            ("platform", Value::String(text)) => description.platform = Some(parse_platform(text)),
             (label, Value::String(text)) => {
                 labels.insert(label.to_owned(), text.clone());
             }
@@ -199,7 +200,7 @@ fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
 }
 
 /// Parses a platform such as `linux/amd64`.
-fn platform(text: &str) -> Platform {
+fn parse_platform(text: &str) -> Platform {
     let (os, architecture) = text.split_once('/').unwrap_or((text, ""));
     Platform { os: os.to_owned(), architecture: architecture.to_owned() }
 }

@@ -58,7 +58,7 @@ pub fn named(name: &str) -> Option<Annotations> {
     Some(Annotations { name: name.into(), ..Annotations::default() })
 }
 
-pub fn create(control: &Control, spec: ServiceSpec) -> Result<(), Status> {
+pub fn create_service(control: &Control, spec: ServiceSpec) -> Result<(), Status> {
     let request = CreateServiceRequest { spec: Some(spec), ..CreateServiceRequest::default() };
     block_on(control.create_service(Request::new(request))).map(|_| ())
 }
@@ -131,7 +131,7 @@ fn validate_spec(input: &Value) -> Option<CaseResult> {
             _ => return None,
         }
     }
-    Some(to_case_result(create(&new_control()?, spec)))
+    Some(to_case_result(create_service(&new_control()?, spec)))
 }
 
 fn integer(input: &Value, key: &str) -> i64 {

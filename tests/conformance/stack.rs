@@ -19,7 +19,7 @@ use swarm_manager::control::Control;
 use tonic::{Request, Status};
 
 use crate::case::{Case, CaseResult};
-use crate::spec::{create, named, new_control};
+use crate::spec::{create_service, named, new_control};
 
 /// Stack name used for all files.
 const STACK: &str = "stack";
@@ -102,7 +102,7 @@ fn deploy(stack: &Stack) -> Result<(), Status> {
         let request = CreateConfigRequest { spec: Some(spec) };
         block_on(control.create_config(Request::new(request)))?;
     }
-    stack.services.iter().try_for_each(|service| create(&control, service.spec.clone()))
+    stack.services.iter().try_for_each(|service| create_service(&control, service.spec.clone()))
 }
 
 fn create_network(control: &Control, mut spec: NetworkSpec) -> Result<(), Status> {

@@ -96,14 +96,14 @@ fn mount_to_json(mount: &Mount) -> Value {
         ("tmpfs_size", json!(mount.tmpfs_size_bytes)),
         ("tmpfs_mode", json!(mount.tmpfs_mode)),
     ];
-    let empty = |value: &Value| match value {
+    let is_empty = |value: &Value| match value {
         Value::String(text) => text.is_empty(),
         Value::Object(map) => map.is_empty(),
         Value::Bool(set) => !set,
         other => other.as_i64() == Some(0),
     };
     let mut keys: Map<String, Value> =
-        fields.into_iter().filter(|(_, v)| !empty(v)).map(|(k, v)| (k.to_owned(), v)).collect();
+        fields.into_iter().filter(|(_, v)| !is_empty(v)).map(|(k, v)| (k.to_owned(), v)).collect();
     keys.insert("type".into(), json!(kind));
     keys.insert("target".into(), json!(mount.target));
     Value::Object(keys)

@@ -17,9 +17,9 @@ const SECOND: i64 = 1_000_000_000;
 const MAX_ROUNDS: usize = 100;
 
 /// Image of the initial spec.
-pub const OLD: &str = "old:1";
+pub const OLD_IMAGE: &str = "old:1";
 /// Image after an update.
-pub const NEW: &str = "new:1";
+pub const NEW_IMAGE: &str = "new:1";
 
 /// Returns the exit code of the `nth` task of an image, or `None` if the task keeps running.
 pub type ExitCodeFn = fn(nth: usize, image: &str) -> Option<i32>;
@@ -99,7 +99,7 @@ impl World {
         self.edit(|service: &mut Service| {
             let Some(spec) = service.spec.as_mut() else { return };
             service.previous_spec = Some(spec.clone());
-            set_image(spec, NEW);
+            set_image(spec, NEW_IMAGE);
             service.previous_spec_version = service.spec_version;
             service.spec_version += 1;
             service.update_status = None;
@@ -114,14 +114,14 @@ impl World {
     }
 
     /// Returns the total number of started tasks.
-    pub fn started(&self) -> usize {
+    pub fn started_count(&self) -> usize {
         self.started.len()
     }
 
     fn settle(&mut self) -> Result<(), SimError> {
         for _ in 0..MAX_ROUNDS {
             let version = self.store.view().version();
-            self.pass()?;
+            self.run_orchestrator()?;
             self.run_agent()?;
             self.observe();
             if self.store.view().version() == version {
@@ -131,7 +131,7 @@ impl World {
         Err("orchestration did not converge".into())
     }
 
-    fn pass(&mut self) -> Result<(), SimError> {
+    fn run_orchestrator(&mut self) -> Result<(), SimError> {
         let (now, next_id) = (self.now, &mut self.next_id);
         let result = self.store.transact(now, |tx| {
             let mut ids = || {
@@ -172,8 +172,8 @@ impl World {
     }
 
     fn start_index(&self, id: &str, image: &str) -> usize {
-        let same = self.started.iter().filter(|(_, other)| other == image);
-        same.take_while(|(other, _)| other != id).count()
+        let same_image = self.started.iter().filter(|(_, other)| other == image);
+        same_image.take_while(|(other, _)| other != id).count()
     }
 
     fn report(&mut self, task: &Task, state: TaskState, exit: i32) -> Result<(), SimError> {
@@ -221,7 +221,7 @@ impl World {
 pub fn service() -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: named("s"), ..ServiceSpec::default() };
     let task = spec.task.get_or_insert_default();
-    task.container = Some(ContainerSpec { image: OLD.into(), ..ContainerSpec::default() });
+    task.container = Some(ContainerSpec { image: OLD_IMAGE.into(), ..ContainerSpec::default() });
     task.restart.get_or_insert_default().delay = Some(to_proto(std::time::Duration::from_secs(5)));
     for config in [&mut spec.update, &mut spec.rollback] {
         let config = config.get_or_insert_default();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use support::{Cluster, Container, eventually, get};
 
 /// Fetches the page at `address` from inside a container.
-fn page(from: &Container, address: &str) -> Result<String, String> {
+fn fetch_page(from: &Container, address: &str) -> Result<String, String> {
     from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
@@ -41,15 +41,15 @@ fn dual_stack_network_works_across_nodes() {
         });
     for address in &tasks {
         client.run(&format!("ping -6 -c 1 -W 3 {address}")).ok();
-        eventually("the page is served over IPv6", || page(&client, address));
+        eventually("the page is served over IPv6", || fetch_page(&client, address));
     }
-    let pages: BTreeSet<String> = tasks.iter().map(|a| page(&client, a).unwrap()).collect();
+    let pages: BTreeSet<String> = tasks.iter().map(|a| fetch_page(&client, a).unwrap()).collect();
     assert!(pages.len() == 2 && pages.contains(&name), "{pages:?}");
-    eventually("the page is served over IPv4", || page(&client, &remote.address()));
+    eventually("the page is served over IPv4", || fetch_page(&client, &remote.address()));
     let virtual_address = resolve_v6(&client, "web");
     assert_eq!(virtual_address.len(), 1);
     let balanced: BTreeSet<String> =
-        (0..10).map(|_| page(&client, &virtual_address[0]).unwrap()).collect();
+        (0..10).map(|_| fetch_page(&client, &virtual_address[0]).unwrap()).collect();
     assert_eq!(balanced, pages, "the VIP should balance across both tasks");
     let subnets = ctl(&cluster, "network inspect --format '{{json .IPAM.Config}}' net");
     assert!(subnets.contains("/64") && subnets.contains("\"fd"), "{subnets}");
@@ -86,12 +86,15 @@ fn exhausted_network_reports_error_and_expands_live() {
     cluster.wait_running("m1", "web", 4);
     let after = cluster.service_containers("web");
     assert!(before.iter().all(|c| after.iter().any(|a| a.task == c.task && a.pid == c.pid)));
-    let now: BTreeSet<String> = after.iter().map(Container::address).collect();
-    assert!(now.is_superset(&addresses), "{addresses:?} {now:?}");
-    assert!(now.iter().any(|address| address.starts_with("10.78.0.")), "{now:?}");
+    let new_addresses: BTreeSet<String> = after.iter().map(Container::address).collect();
+    assert!(new_addresses.is_superset(&addresses), "{addresses:?} {new_addresses:?}");
+    assert!(
+        new_addresses.iter().any(|address| address.starts_with("10.78.0.")),
+        "{new_addresses:?}"
+    );
     for from in &after {
-        for to in &now {
-            eventually(&format!("{} reaches {to}", from.task), || page(from, to));
+        for to in &new_addresses {
+            eventually(&format!("{} reaches {to}", from.task), || fetch_page(from, to));
         }
     }
     let error = cluster.shell("m1", "swarmctl network update --subnet 10.99.0.0/16 tiny");
@@ -136,7 +139,7 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
         after.iter().map(|container| container.run("hostname").ok()).collect();
     for from in [local, remote, &after[11]] {
         let actual: BTreeSet<String> = (after.iter().map(first_address))
-            .map(|to| eventually(&format!("{} reaches {to}", from.task), || page(from, &to)))
+            .map(|to| eventually(&format!("{} reaches {to}", from.task), || fetch_page(from, &to)))
             .collect();
         assert_eq!(actual, pages);
     }
@@ -214,7 +217,7 @@ fn networks_with_same_subnet_are_isolated() {
         let client = cluster.container(&format!("{network}-client"), "m1");
         let web = cluster.container(network, "w1");
         let actual = eventually("the service on the same network responds", || {
-            page(&client, &web.address())
+            fetch_page(&client, &web.address())
         });
         assert_eq!(actual, web.run("hostname").ok(), "{network}");
     }

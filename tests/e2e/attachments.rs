@@ -15,7 +15,7 @@ impl Host {
     fn new(managers: u8, workers: u8) -> Option<Self> {
         find_tool("docker")?;
         let cluster = Cluster::new(managers, workers);
-        cluster.lab().nodes().iter().for_each(|node| cluster.load_busybox(&node.name));
+        cluster.lab().hosts().iter().for_each(|node| cluster.load_busybox(&node.name));
         let host = Self { cluster };
         host.docker("m1", "network create --driver overlay --attachable app").ok();
         Some(host)
@@ -23,7 +23,7 @@ impl Host {
 
     /// Runs `docker LINE` on a node.
     fn docker(&self, node: &str, line: &str) -> Outcome {
-        let docker = DockerCli::on(&self.cluster, node).expect("docker should be installed");
+        let docker = DockerCli::for_node(&self.cluster, node).expect("docker should be installed");
         docker.shell(&format!("docker {line}"))
     }
 
@@ -149,8 +149,8 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
             let before = list();
             eventually("startup reaches this step", || {
                 let is_done = starting.is_finished();
-                let now = list();
-                if is_done || now != before { Ok(()) } else { Err(now) }
+                let after = list();
+                if is_done || after != before { Ok(()) } else { Err(after) }
             });
             lab.kill("w1").unwrap();
         });

@@ -136,21 +136,26 @@ fn invalid_service_is_rejected_with_reason() {
 fn commands_fail_clearly_without_daemon_or_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
-    let rest: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader).collect();
-    cluster.lab().kill(rest[0]).expect("kill");
-    assert_rejected(&cluster, rest[0], &["node", "ls"], &["swarmd is not running", "start it"]);
+    let followers: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader).collect();
+    cluster.lab().kill(followers[0]).expect("kill");
+    assert_rejected(
+        &cluster,
+        followers[0],
+        &["node", "ls"],
+        &["swarmd is not running", "start it"],
+    );
     cluster.lab().kill(&leader).expect("kill");
     let create = ["config", "create", "c", "/etc/hostname"];
     let expected = ["the cluster has no leader", "a majority of managers must be running"];
-    assert_rejected(&cluster, rest[1], &create, &expected);
-    assert_rejected(&cluster, rest[1], &["service", "ls"], &expected);
+    assert_rejected(&cluster, followers[1], &create, &expected);
+    assert_rejected(&cluster, followers[1], &["service", "ls"], &expected);
     // Commands that do not need a quorum still work.
-    assert!(cluster.ctl(rest[1], &["info"]).ok().contains("Is Manager: true"));
-    cluster.ctl(rest[1], &["image", "ls"]).ok();
+    assert!(cluster.ctl(followers[1], &["info"]).ok().contains("Is Manager: true"));
+    cluster.ctl(followers[1], &["image", "ls"]).ok();
 
     cluster.lab().start(&leader).expect("start");
     let output = eventually("two of three managers restore the quorum", || {
-        let output = cluster.ctl(rest[1], &["config", "ls", "--format", "{{.Name}}"]);
+        let output = cluster.ctl(followers[1], &["config", "ls", "--format", "{{.Name}}"]);
         if output.code == Some(0) { Ok(output.stdout) } else { Err(output.stderr) }
     });
     assert_eq!(output, "", "a rejected write must not be applied later");

@@ -20,7 +20,7 @@ fn incomplete_anonymous_requests_use_bounded_memory() {
     cluster.ctl("m1", &["init"]).ok();
     let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
     let (before, flood) = (cluster.daemon_memory("m1"), Flood::default());
-    let responses = flood.anonymous(&cluster, "m1");
+    let responses = flood.start_anonymous(&cluster, "m1");
     eventually("1,000 requests are rejected", || {
         let growth = cluster.daemon_memory("m1").saturating_sub(before);
         assert!(growth < 20_000_000, "the manager grew by {growth} bytes");

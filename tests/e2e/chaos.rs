@@ -26,17 +26,17 @@ const MAX_CONCURRENCY: usize = 4;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Reads a test size from the environment variable `name`, falling back to `default`.
-fn size(name: &str, default: usize) -> usize {
+fn env_size(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 #[test]
 fn faults_during_updates_preserve_requests_and_kernel_state() {
-    let services = size("SWARM_CHAOS_SERVICES", 4);
-    let updates = size("SWARM_CHAOS_UPDATES", 8);
+    let services = env_size("SWARM_CHAOS_SERVICES", 4);
+    let updates = env_size("SWARM_CHAOS_UPDATES", 8);
     let cluster = Cluster::with_busybox(3, 1);
     let names: Vec<String> = (1..=services).map(|n| format!("s{n}")).collect();
-    start(&cluster, &names);
+    create_services(&cluster, &names);
     let started = Instant::now();
     let (load, stop) = (Load::new(&cluster, &names), AtomicBool::new(false));
     let partitions = std::thread::scope(|scope| {
@@ -58,7 +58,7 @@ fn faults_during_updates_preserve_requests_and_kernel_state() {
 }
 
 /// Creates the services. Each has tasks on at least two nodes and serves its own name.
-fn start(cluster: &Cluster, names: &[String]) {
+fn create_services(cluster: &Cluster, names: &[String]) {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --mode global");
     let health = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 2s \
@@ -80,8 +80,12 @@ fn settle(cluster: &Cluster, names: &[String]) {
         let format = "{{.Name}} {{.Replicas}}";
         let output = cluster.ctl("m1", &["service", "ls", "--format", format]);
         let is_running = |name: &String| output.stdout.lines().any(|l| l == format!("{name} 3/3"));
-        let clients = output.stdout.lines().any(|l| l == "client 4/4");
-        if clients && names.iter().all(is_running) { Ok(()) } else { Err(format!("{output:?}")) }
+        let are_clients_running = output.stdout.lines().any(|l| l == "client 4/4");
+        if are_clients_running && names.iter().all(is_running) {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
+        }
     });
     for name in names {
         eventually_within(SETTLE_TIMEOUT, "the update has finished", || {

@@ -81,7 +81,7 @@ fn promotes_worker_and_demotes_leader() {
     let output = cluster.ctl("m1", &["node", "demote", &leader]).ok();
     assert_eq!(output, format!("Manager {leader} demoted in the swarm."));
     let successor = eventually("a new leader is elected", || match cluster.leader("w1") {
-        Ok(now) if now != leader => Ok(now),
+        Ok(current) if current != leader => Ok(current),
         other => Err(format!("{other:?}")),
     });
     eventually("the former leader is a regular worker", || {

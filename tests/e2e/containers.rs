@@ -19,7 +19,7 @@ impl Host {
         find_tool("docker")?;
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let docker = DockerCli::on(&cluster, "m1")?;
+        let docker = DockerCli::for_node(&cluster, "m1")?;
         Some(Self { cluster, docker })
     }
 
@@ -82,8 +82,8 @@ fn run_forwards_streams_and_exit_code_without_leaks() {
                   until docker kill victim 2>/dev/null; do :; done; wait $!";
     assert_eq!(host.docker.shell(killed).code, Some(137));
     eventually("all container resources are released", || match host.leftovers() {
-        none if none == before => Ok(()),
-        some => Err(format!("{some}, not {before}")),
+        after if after == before => Ok(()),
+        after => Err(format!("{after}, not {before}")),
     });
 }
 
@@ -114,16 +114,16 @@ fn detaches_and_reattaches_terminal() {
     let on_terminal = |line: &str| Terminal::run(&host.docker.shell_command(line));
     let mut shell = on_terminal("exec docker run -it --name shell -e 'PS1=> ' busybox sh");
     shell.wait_for("> ");
-    let has_size = |shell: &mut Terminal, size: &str| {
+    let wait_for_size = |shell: &mut Terminal, size: &str| {
         eventually("the container's terminal size matches the client's", || {
             shell.type_keys("stty size\n");
             let output = shell.wait_for("\n> ");
             if output.contains(size) { Ok(()) } else { Err(output) }
         });
     };
-    has_size(&mut shell, "24 80");
+    wait_for_size(&mut shell, "24 80");
     shell.resize(50, 132);
-    has_size(&mut shell, "50 132");
+    wait_for_size(&mut shell, "50 132");
     // Ctrl-C interrupts the command, not the shell.
     shell.type_keys("echo begun; sleep 1000\n");
     shell.wait_for("\nbegun");

@@ -23,8 +23,8 @@ fn run_in_state_dir(cluster: &Cluster, node: &str, line: &str) {
 
 fn run_on_worker(cluster: &Cluster, name: &str) {
     let constraint = ["--constraint", "node.hostname==w1"];
-    let rest = ["--name", name, "busybox", "sleep", "1000"];
-    cluster.create("m1", &[&constraint[..], &rest].concat());
+    let args = ["--name", name, "busybox", "sleep", "1000"];
+    cluster.create("m1", &[&constraint[..], &args].concat());
     cluster.wait_running("m1", name, 1);
 }
 

@@ -45,8 +45,8 @@ fn demo_stack_serves_page_and_persists_counter() {
     let services = cluster.shell("m2", services).ok();
     assert_eq!(services, "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3");
     assert_eq!(cluster.task_hosts("m1", "demo_web"), ["m1", "m2", "m3"]);
-    let front = cluster.task_hosts("m1", "demo_nginx");
-    let other = ["m1", "m2", "m3"].into_iter().find(|node| front != [*node]).unwrap();
+    let nginx_hosts = cluster.task_hosts("m1", "demo_nginx");
+    let other = ["m1", "m2", "m3"].into_iter().find(|node| nginx_hosts != [*node]).unwrap();
     let address = cluster.address(other);
     let first =
         eventually("the page is served through a node without nginx", || get(&address, 8080));
@@ -62,10 +62,10 @@ fn demo_stack_serves_page_and_persists_counter() {
     let web: BTreeSet<String> =
         cluster.service_containers("demo_web").into_iter().map(|c| c.task).collect();
     assert_eq!(served, web);
-    let store = cluster.task_hosts("m1", "demo_redis");
+    let redis_hosts = cluster.task_hosts("m1", "demo_redis");
     let pin = format!(
         "swarmctl service update -q --force --constraint-add node.hostname=={} demo_redis",
-        store[0]
+        redis_hosts[0]
     );
     let old = cluster.service_containers("demo_redis");
     cluster.shell("m1", &pin).ok();

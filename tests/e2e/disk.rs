@@ -44,7 +44,7 @@ impl<'c> SmallDisk<'c> {
     }
 }
 
-fn create(cluster: &Cluster, node: &str, name: &str) -> Result<(), String> {
+fn create_config(cluster: &Cluster, node: &str, name: &str) -> Result<(), String> {
     let outcome = cluster.ctl(node, &["config", "create", name, "/etc/hostname"]);
     if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
 }
@@ -60,14 +60,14 @@ fn full_manager_disks_reject_only_new_objects() {
     cluster.create("m1", &["--name", "old", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let disks = MANAGERS.map(|node| SmallDisk::mount(&cluster, node, "cluster/raft", 48));
-    eventually("the managers are available again", || create(&cluster, "m1", "first"));
+    eventually("the managers are available again", || create_config(&cluster, "m1", "first"));
     let daemons = pids(&cluster);
 
     for disk in &disks {
         disk.fill(0);
         // If this manager is the leader, it transfers leadership.
         eventually("the other managers accept new objects", || {
-            create(&cluster, disk.node, disk.node)
+            create_config(&cluster, disk.node, disk.node)
         });
         eventually("node ls reports the disk pressure", || {
             let output = cluster.ctl("m1", &["node", "ls"]).stdout;
@@ -79,10 +79,11 @@ fn full_manager_disks_reject_only_new_objects() {
     }
 
     disks.iter().for_each(|disk| disk.fill(0));
-    let error = eventually("new objects are rejected", || match create(&cluster, "m2", "more") {
-        Ok(()) => Err(cluster.ctl("m2", &["config", "rm", "more"]).ok()),
-        Err(error) => Ok(error),
-    });
+    let error =
+        eventually("new objects are rejected", || match create_config(&cluster, "m2", "more") {
+            Ok(()) => Err(cluster.ctl("m2", &["config", "rm", "more"]).ok()),
+            Err(error) => Ok(error),
+        });
     assert!(
         error.contains("not enough disk space on manager m") && error.contains(" left on "),
         "{error}"
@@ -103,7 +104,7 @@ fn full_manager_disks_reject_only_new_objects() {
     assert!(doctor.stdout.contains("no new data is stored"), "{doctor:?}");
 
     disks.iter().for_each(SmallDisk::clear);
-    eventually("new objects are accepted again", || create(&cluster, "m1", "last"));
+    eventually("new objects are accepted again", || create_config(&cluster, "m1", "last"));
     cluster.ctl("m1", &["service", "scale", "-d", "s=4"]).ok();
     cluster.wait_running("m1", "s", 4);
     assert_eq!(pids(&cluster)[..2], daemons[..2], "no daemon should have restarted");
@@ -113,9 +114,9 @@ fn full_manager_disks_reject_only_new_objects() {
 fn full_worker_disk_rejects_images_and_drops_logs() {
     let cluster = Cluster::with_busybox(1, 1);
     let disk = SmallDisk::mount(&cluster, "w1", "", 200);
-    let chatter = "i=0; while true; do i=$((i+1)); echo line $i; usleep 100000; done";
+    let script = "i=0; while true; do i=$((i+1)); echo line $i; usleep 100000; done";
     let on_worker = ["--constraint", "node.role==worker"];
-    let logger = ["--name", "logger", "busybox", "sh", "-c", chatter];
+    let logger = ["--name", "logger", "busybox", "sh", "-c", script];
     cluster.create("m1", &[&on_worker[..], &logger[..]].concat());
     cluster.wait_logged("m1", "logger", "line 3");
     let containers = cluster.container_pids();

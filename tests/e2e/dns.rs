@@ -19,7 +19,7 @@ const OUTAGE: Duration = Duration::from_secs(4);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a DNS server that responds to every query with no records, and returns its address.
-fn upstream(cluster: &Cluster, node: &str) -> String {
+fn start_upstream(cluster: &Cluster, node: &str) -> String {
     let address: Ipv4Addr = cluster.address(node).parse().unwrap();
     let socket =
         cluster.lab().in_network(node, || UdpSocket::bind((address, 53))).unwrap().unwrap();
@@ -72,8 +72,8 @@ impl QueryLoop<'_> {
         let before = self.rounds.load(Ordering::Relaxed);
         eventually("another 100 query rounds complete", || {
             match self.rounds.load(Ordering::Relaxed) {
-                now if now > before + 100 => Ok(()),
-                now => Err(format!("{before}, {now}")),
+                count if count > before + 100 => Ok(()),
+                count => Err(format!("{before}, {count}")),
             }
         });
     }
@@ -97,7 +97,7 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
     let dns_path = dir.path().join(DNS_BINARY);
     install(&dns_path);
     let cluster = Cluster::with_flags(1, 0, &format!("--dns-path {}", dns_path.display()));
-    let dns = upstream(&cluster, "m1");
+    let dns = start_upstream(&cluster, "m1");
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("web", "--network net");
     cluster.create_idle("client", &format!("--network net --dns {dns}"));
@@ -116,8 +116,8 @@ fn dns_survives_daemon_kill_restart_and_upgrade() {
         cluster.lab().kill("m1").unwrap();
         let killed = Instant::now();
         eventually("the outage has lasted long enough", || match killed.elapsed() {
-            down if down > OUTAGE => Ok(()),
-            down => Err(format!("{down:?}")),
+            elapsed if elapsed > OUTAGE => Ok(()),
+            elapsed => Err(format!("{elapsed:?}")),
         });
         queries.wait_for_progress();
         start(&cluster);

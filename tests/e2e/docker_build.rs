@@ -96,8 +96,8 @@ fn multi_stage_build_caches_unchanged_steps() {
 
     let id = |name: &str| docker.run(&format!("docker inspect -f '{{{{.Id}}}}' {name}")).ok();
     let before = id("app");
-    let again = docker.build("--build-arg VERSION=2 --label owner=me");
-    assert_eq!(again.matches("Using cache").count(), 9, "{again}");
+    let second = docker.build("--build-arg VERSION=2 --label owner=me");
+    assert_eq!(second.matches("Using cache").count(), 9, "{second}");
     assert_eq!(id("app"), before);
     docker.write(&[("app/a.txt", "changed")]);
     let changed = docker.build("--build-arg VERSION=2");
@@ -213,7 +213,7 @@ fn client_disconnect_cancels_build() {
                 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
     eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
-        none if none.is_empty() => Ok(()),
+        ids if ids.is_empty() => Ok(()),
         remaining => Err(remaining),
     });
 }

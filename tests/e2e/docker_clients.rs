@@ -169,7 +169,7 @@ fn docker_cli_deploys_and_removes_demo_stack() {
     eventually("all services are running", || {
         let line = "$docker stack services --format '{{.Name}} {{.Replicas}}' demo";
         match docker(line).ok() {
-            all if all == "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3" => Ok(()),
+            output if output == "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3" => Ok(()),
             other => Err(other),
         }
     });

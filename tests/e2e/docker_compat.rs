@@ -6,7 +6,7 @@ use support::{Cluster, Outcome, eventually};
 fn host() -> Option<(Cluster, impl Fn(&str) -> Outcome)> {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
-    let docker = DockerCli::on(&cluster, "m1")?;
+    let docker = DockerCli::for_node(&cluster, "m1")?;
     Some((cluster, move |line: &str| docker.shell(&format!("docker {line}"))))
 }
 

@@ -20,7 +20,7 @@ impl Host {
         find_tool("docker")?;
         let cluster = Cluster::unjoined(1);
         cluster.load_busybox("m1");
-        let docker = DockerCli::on(&cluster, "m1")?;
+        let docker = DockerCli::for_node(&cluster, "m1")?;
         Some(Self { cluster, docker, python })
     }
 

@@ -15,7 +15,7 @@ struct Docker<'a> {
 }
 
 impl<'a> Docker<'a> {
-    fn on(cluster: &'a Cluster) -> Option<Self> {
+    fn for_cluster(cluster: &'a Cluster) -> Option<Self> {
         let home = TempDir::new().expect("failed to create temp directory");
         Some(Self { cluster, binary: find_tool("docker")?, home })
     }
@@ -49,7 +49,7 @@ impl<'a> Docker<'a> {
 #[test]
 fn image_lifecycle_from_import_to_removal() {
     let cluster = Cluster::unjoined(1);
-    let Some(docker) = Docker::on(&cluster) else { return };
+    let Some(docker) = Docker::for_cluster(&cluster) else { return };
     docker.create_rootfs();
     let change = "-c 'CMD [\"echo\", \"imported\"]' -c 'ENV WORD=\"a b\"'";
     docker.run(&format!("docker import -m made {change} - box:1 < root.tar")).ok();
@@ -87,7 +87,7 @@ fn image_lifecycle_from_import_to_removal() {
 #[test]
 fn invalid_image_operations_fail_without_leftovers() {
     let cluster = Cluster::unjoined(1);
-    let Some(docker) = Docker::on(&cluster) else { return };
+    let Some(docker) = Docker::for_cluster(&cluster) else { return };
     docker.create_rootfs();
     docker.run("head -c 9000000 /dev/urandom > junk; head -c 300000 root.tar > half").ok();
     docker.run(&format!("head -c 300000 {} > half-image", busybox().display())).ok();
@@ -128,7 +128,7 @@ fn push_and_pull_preserve_digest() {
     let certificates = TempDir::new().expect("failed to create temp directory");
     let flags = format!("--registry-certs {}", certificates.path().display());
     let cluster = Cluster::with_flags(1, 0, &flags);
-    let Some(docker) = Docker::on(&cluster) else { return };
+    let Some(docker) = Docker::for_cluster(&cluster) else { return };
     let Some(registry) = Registry::start(&cluster, "m1") else { return };
     let secured = registry.with_auth();
     let trusted = certificates.path().join(&secured.registry);

@@ -207,7 +207,7 @@ fn host_root_bypasses_connection_limits() {
     let connect = || UnixStream::connect(&socket).map_err(|error| error.to_string());
     eventually("the Docker API is available", connect);
     // Exceed both the per-peer limit and the reserve.
-    let listeners: Vec<UnixStream> = (0..1100)
+    let streams: Vec<UnixStream> = (0..1100)
         .map(|_| {
             let mut stream = connect().expect("failed to connect");
             stream.set_read_timeout(Some(TIMEOUT)).expect("failed to set read timeout");
@@ -223,5 +223,5 @@ fn host_root_bypasses_connection_limits() {
     for _ in 0..3 {
         assert!(send(connect().expect("failed to connect"), "GET /_ping").unwrap().ends_with("OK"));
     }
-    drop(listeners);
+    drop(streams);
 }

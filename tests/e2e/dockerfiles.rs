@@ -60,7 +60,12 @@ impl Docker {
     }
 
     /// Builds an image and returns its listing. A second build must be fully cached.
-    fn list(&self, dockerfile: &Path, context: &Path, base_files: &BTreeSet<String>) -> String {
+    fn build_listing(
+        &self,
+        dockerfile: &Path,
+        context: &Path,
+        base_files: &BTreeSet<String>,
+    ) -> String {
         let text = fs::read_to_string(dockerfile).expect("failed to read Dockerfile");
         let dir = text.lines().next().and_then(|line| line.strip_prefix(CONTEXT_DIRECTIVE));
         let context = context.join(dir.unwrap_or(DEFAULT_CONTEXT)).display().to_string();
@@ -73,12 +78,12 @@ impl Docker {
         let build = || self.run(&["build", "-q", "-t", &name, "-f", &file, &context]);
         let id = build();
         assert_eq!(build(), id, "second build of {name} was not cached");
-        let mut list = self.configuration(&name);
+        let mut listing = self.configuration(&name);
         for line in self.files(&name).difference(base_files) {
-            list += line;
-            list.push('\n');
+            listing += line;
+            listing.push('\n');
         }
-        list
+        listing
     }
 
     fn configuration(&self, image: &str) -> String {
@@ -98,17 +103,17 @@ impl Docker {
             "Volumes",
             "WorkingDir",
         ];
-        let mut list = String::new();
+        let mut listing = String::new();
         for (name, mut value) in config.into_iter().filter(|(name, _)| names.contains(&&**name)) {
             if let Some(object) = value.as_object_mut() {
                 object.retain(|_, value| *value != 0);
             }
             let is_empty = ["null", "\"\"", "[]", "{}"].contains(&&*value.to_string());
             if !is_empty {
-                list += &format!("{name} {value}\n");
+                listing += &format!("{name} {value}\n");
             }
         }
-        list
+        listing
     }
 
     /// Returns a description of each file in an image.
@@ -171,9 +176,9 @@ fn describe_entry(entry: &mut Entry<'_, &[u8]>) -> String {
     };
     let extensions =
         entry.pax_extensions().expect("invalid PAX extensions").into_iter().flatten().flatten();
-    let has =
+    let has_extension =
         |name: &str| extensions.filter_map(|item| item.key().ok()).any(|item| item.ends_with(name));
-    let caps = if has("security.capability") { " with capabilities" } else { "" };
+    let caps = if has_extension("security.capability") { " with capabilities" } else { "" };
     let time = if header.mtime().expect("invalid mtime") < COPIED_BEFORE { " copied" } else { "" };
     format!("{mode:o} {owner}{caps}{time} {contents}")
 }
@@ -205,13 +210,13 @@ fn built_images_match_docker() {
     let (queue, diffs) = (Mutex::new(files.iter()), Mutex::new(Vec::new()));
     let work = || {
         while let Some(file) = { queue.lock().next() } {
-            let list = docker.list(file, context.path(), &base_files);
+            let listing = docker.build_listing(file, context.path(), &base_files);
             let expected = file.with_extension("txt");
             if reference.is_some() {
-                fs::write(&expected, list).expect("failed to write listing");
+                fs::write(&expected, listing).expect("failed to write listing");
             } else {
                 let expected = fs::read_to_string(&expected).expect("failed to read listing");
-                diffs.lock().extend(difference(file, &expected, &list));
+                diffs.lock().extend(difference(file, &expected, &listing));
             }
         }
     };

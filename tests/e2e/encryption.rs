@@ -24,7 +24,7 @@ fn start_capture(cluster: &Cluster, node: &str) -> Capture {
 }
 
 /// Runs an echo server on port 9000 of a container until the test exits.
-fn echo(container: &Container) {
+fn start_echo_server(container: &Container) {
     let listener = container.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -68,7 +68,7 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
     let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "m2"));
-    echo(&remote);
+    start_echo_server(&remote);
     let address = remote.address();
     let (done, round_trips) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -138,12 +138,12 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
     assert!(inspect.contains("VXLAN in WireGuard 110 = 1390"), "{inspect}");
     let error = cluster.ctl("m1", &["network", "verify", "nowhere"]).failure();
     assert!(error.contains("nowhere not found"), "{error}");
-    let (one, other) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
-    echo(&other);
-    let captured: Vec<CaptureStats> = (other.addresses().iter())
+    let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
+    start_echo_server(&remote);
+    let captured: Vec<CaptureStats> = (remote.addresses().iter())
         .map(|address| {
             let capture = start_capture(&cluster, "m1");
-            round_trip(&one, address).unwrap();
+            round_trip(&local, address).unwrap();
             capture.finish()
         })
         .collect();
@@ -151,7 +151,7 @@ fn verify_distinguishes_encrypted_from_plaintext_networks() {
 }
 
 /// Returns the expected byte at `offset` of a transfer.
-fn byte(offset: usize) -> u8 {
+fn expected_byte(offset: usize) -> u8 {
     ((offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
 }
 
@@ -164,18 +164,19 @@ fn transfer(from: &Container, to: &Container, length: usize) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for start in (0..length).step_by(CHUNK_SIZE) {
-                let chunk: Vec<u8> = (start..length.min(start + CHUNK_SIZE)).map(byte).collect();
+                let chunk: Vec<u8> =
+                    (start..length.min(start + CHUNK_SIZE)).map(expected_byte).collect();
                 sender.write_all(&chunk).unwrap();
             }
             sender.shutdown(std::net::Shutdown::Write).unwrap();
         });
         let (mut offset, mut chunk) = (0, vec![0; CHUNK_SIZE]);
         loop {
-            let read = receiver.read(&mut chunk).unwrap();
-            let mismatch = (0..read).find(|n| chunk[*n] != byte(offset + n));
+            let count = receiver.read(&mut chunk).unwrap();
+            let mismatch = (0..count).find(|n| chunk[*n] != expected_byte(offset + n));
             assert_eq!(mismatch, None, "corrupted data in chunk at offset {offset}");
-            offset += read;
-            if read == 0 {
+            offset += count;
+            if count == 0 {
                 break;
             }
         }
@@ -185,7 +186,7 @@ fn transfer(from: &Container, to: &Container, length: usize) {
 
 /// Returns the number of bytes to send in each direction. `cargo xtask bench transfer` overrides the default with a
 /// larger value.
-fn size() -> usize {
+fn transfer_size() -> usize {
     let mib = std::env::var("SWARM_TRANSFER_MIB").ok().and_then(|text| text.parse().ok());
     mib.unwrap_or(16) << 20
 }
@@ -197,17 +198,17 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
     let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
-    echo(&remote);
+    start_echo_server(&remote);
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     let relay = Relay::start(&cluster, "m1");
     // From m1's perspective the peer has moved to a new address, and m1 replies to that address.
     for (from, to) in [(&remote, &local), (&local, &remote)] {
         let start = std::time::Instant::now();
-        transfer(from, to, size());
-        println!("{} MiB in {:.1?}", size() >> 20, start.elapsed());
+        transfer(from, to, transfer_size());
+        println!("{} MiB in {:.1?}", transfer_size() >> 20, start.elapsed());
     }
-    let relayed = relay.remove();
-    assert!(relayed > 2 * size() / 1400, "only {relayed} datagrams were relayed");
+    let relayed = relay.stop();
+    assert!(relayed > 2 * transfer_size() / 1400, "only {relayed} datagrams were relayed");
     // The peer is back at its original address.
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     transfer(&local, &remote, 1 << 20);
@@ -238,8 +239,8 @@ fn node_behind_nat_is_reachable() {
     cluster.create_idle("all", "--network net --mode global");
     cluster.wait_running("m1", "all", 2);
     let (local, remote) = (cluster.container("all", "m1"), cluster.container("all", "w1"));
-    echo(&local);
-    echo(&remote);
+    start_echo_server(&local);
+    start_echo_server(&remote);
     eventually("the node behind NAT is reachable", || round_trip(&local, &remote.address()));
     eventually("the node behind NAT can reach its peer", || round_trip(&remote, &local.address()));
     transfer(&local, &remote, 1 << 20);

@@ -28,8 +28,8 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     let count = "i=0; while :; do i=$((i+1)); echo $i; usleep 20000; done";
     cluster.create("m1", &["--name", "steady", "busybox", "sh", "-c", count]);
     let wait = "while [ ! -e /flag/go ]; do usleep 20000; done; echo bye; exit 3";
-    let once = ["--name", "brief", "--restart-condition", "none", "--mount", &mount];
-    cluster.create("m1", &[&once[..], &["busybox", "sh", "-c", wait]].concat());
+    let flags = ["--name", "brief", "--restart-condition", "none", "--mount", &mount];
+    cluster.create("m1", &[&flags[..], &["busybox", "sh", "-c", wait]].concat());
     cluster.wait_running("m1", "steady", 1);
     cluster.wait_running("m1", "brief", 1);
     let before = cluster.container_pids();

@@ -85,8 +85,8 @@ fn host_directory_fds_do_not_leak_into_commands() {
     for number in 0..24 {
         for process in ["self", "1"] {
             let dir = format!("/proc/{process}/fd/{number}");
-            let up = format!("cat ./{0} ../../../../../../../..{0}", target.path());
-            let line = format!("{up}/marker; ls -d $PWD/..");
+            let escape = format!("cat ./{0} ../../../../../../../..{0}", target.path());
+            let line = format!("{escape}/marker; ls -d $PWD/..");
             let outcome = target.ctl(&["exec", "-w", &dir, "box", "sh", "-c", &line]);
             assert!(!outcome.stdout.contains("the host's"), "{outcome:#?}");
             let outcome = target.ctl(&["run", "--rm", "-w", &dir, "busybox", "sh", "-c", &line]);
@@ -135,10 +135,10 @@ fn symlink_swap_during_copy_or_mount_cannot_escape() {
 fn symlinked_devices_cannot_write_to_host() {
     // CVE-2025-31133, CVE-2025-52565
     let target = Target::new();
-    let value = || {
+    let read_core_pattern = || {
         fs::read_to_string("/proc/sys/kernel/core_pattern").expect("failed to read core_pattern")
     };
-    let before = value();
+    let before = read_core_pattern();
     let marker = format!("{}/marker", target.path());
     for name in ["null", "ptmx", "console", "tty", "stdin", "pts"] {
         for link_target in ["/proc/sys/kernel/core_pattern", &marker] {
@@ -151,7 +151,7 @@ fn symlinked_devices_cannot_write_to_host() {
     }
     target.ctl(&["restart", "-t", "0", "box"]).ok();
     assert_eq!(target.sh("echo lost > /dev/null; echo up").ok(), "up");
-    assert_eq!(value(), before);
+    assert_eq!(read_core_pattern(), before);
     target.assert_untouched();
 }
 
@@ -201,7 +201,7 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
 #[test]
 fn docker_cp_respects_read_only_root_filesystem() {
     let target = Target::new();
-    let Some(docker) = DockerCli::on(&target.cluster, "m1") else { return };
+    let Some(docker) = DockerCli::for_node(&target.cluster, "m1") else { return };
     let local = tempfile::tempdir().expect("failed to create temp directory");
     let shell = |line: &str| docker.shell(&format!("cd {} && {line}", local.path().display()));
     shell("docker run --rm -v shared:/vol busybox ln -s /etc /vol/out").ok();

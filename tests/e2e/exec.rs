@@ -97,8 +97,8 @@ fn exec_forwards_streams_exit_code_and_user() {
     assert!(ambiguous.contains("specify one of: s.1 on w1, s.2 on w1"), "{ambiguous}");
     assert!(exec(&["t.1", "true"]).failure().contains("no such container, task or service: t.1"));
     // The `since` and `before` filters accept a task on any node.
-    let filtered = |when: &str| {
-        let filter = format!("{when}=s.1");
+    let filtered = |key: &str| {
+        let filter = format!("{key}=s.1");
         let args = ["ps", "--nodes", "--format", "{{.Names}}", "--filter", &filter];
         cluster.ctl("m1", &args).ok()
     };
@@ -126,11 +126,11 @@ fn exec_forwards_streams_exit_code_and_user() {
     // The command is hung up when its client disconnects.
     let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);
     let mut sleeping = sleeping.spawn().expect("failed to start swarmctl");
-    let sleeps = || sh(&[], "ps | grep -c '[s]leep 999'").stdout == "1\n";
-    eventually("the command is running", || if sleeps() { Ok(()) } else { Err(String::new()) });
+    let is_running = || sh(&[], "ps | grep -c '[s]leep 999'").stdout == "1\n";
+    eventually("the command is running", || if is_running() { Ok(()) } else { Err(String::new()) });
     sleeping.kill().expect("failed to kill swarmctl");
     sleeping.wait().expect("failed to wait for swarmctl");
-    eventually("the command has exited", || if sleeps() { Err(String::new()) } else { Ok(()) });
+    eventually("the command has exited", || if is_running() { Err(String::new()) } else { Ok(()) });
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn configs(cluster: &Cluster, node: &str) -> BTreeSet<String> {
 }
 
 fn followers(cluster: &Cluster, leader: &str) -> Vec<String> {
-    let names = cluster.lab().nodes().iter().map(|host| host.name.clone());
+    let names = cluster.lab().hosts().iter().map(|host| host.name.clone());
     names.filter(|name| name != leader && name.starts_with('m')).collect()
 }
 
@@ -20,10 +20,10 @@ fn followers(cluster: &Cluster, leader: &str) -> Vec<String> {
 fn leader_failover_preserves_acknowledged_writes() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
-    let rest = followers(&cluster, &leader);
+    let survivors = followers(&cluster, &leader);
     let create = |index: usize| {
         let name = format!("c{index}");
-        let node = &rest[index % rest.len()];
+        let node = &survivors[index % survivors.len()];
         let outcome = cluster.ctl(node, &["config", "create", &name, "/etc/hostname"]);
         (outcome.code == Some(0)).then_some(name).ok_or(outcome.stderr)
     };
@@ -43,7 +43,7 @@ fn leader_failover_preserves_acknowledged_writes() {
     let start = Instant::now();
     acknowledged.insert(create(30).expect("write should succeed after the election"));
     assert!(start.elapsed() < Duration::from_secs(5), "writes should resume promptly");
-    for node in &rest {
+    for node in &survivors {
         assert!(configs(&cluster, node).is_superset(&acknowledged), "{node}");
     }
     cluster.lab().start(&leader).expect("start");
@@ -66,7 +66,7 @@ fn full_restart_restores_state_without_restarting_containers() {
     let before = (cluster.running("m1", "s"), cluster.container_pids());
     assert_eq!(before.1.len(), 4);
 
-    let names: Vec<String> = cluster.lab().nodes().iter().map(|h| h.name.clone()).collect();
+    let names: Vec<String> = cluster.lab().hosts().iter().map(|h| h.name.clone()).collect();
     for name in &names {
         cluster.lab().kill(name).expect("kill");
     }
@@ -128,12 +128,12 @@ fn partitioned_node_tasks_are_rescheduled_then_stopped() {
 fn majority_partition_accepts_writes_and_minority_rejects() {
     let cluster = Cluster::with_busybox(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
-    let rest = followers(&cluster, &leader);
+    let majority = followers(&cluster, &leader);
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let before = cluster.container_pids();
-    cluster.lab().partition(&[vec![leader.clone()], rest.clone()]).expect("partition");
-    cluster.ctl(&rest[0], &["config", "create", "kept", "/etc/hostname"]).ok();
+    cluster.lab().partition(&[vec![leader.clone()], majority.clone()]).expect("partition");
+    cluster.ctl(&majority[0], &["config", "create", "kept", "/etc/hostname"]).ok();
     let error = cluster.ctl(&leader, &["config", "create", "lost", "/etc/hostname"]).failure();
     assert!(error.contains("the cluster has no leader"), "{error}");
 

@@ -49,10 +49,10 @@ devices:
 #[test]
 fn cdi_device_applies_all_container_edits() {
     let cluster = Cluster::with_busybox(1, 0);
-    let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
+    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
     let gpus = "docker run --rm --gpus all busybox env";
-    let none = "could not select device driver \"\" with capabilities: [[gpu]]";
-    assert!(docker.shell(gpus).stderr.contains(none));
+    let no_driver_error = "could not select device driver \"\" with capabilities: [[gpu]]";
+    assert!(docker.shell(gpus).stderr.contains(no_driver_error));
     let write_spec = |name: &str, text: &str| {
         let write = format!("mkdir -p /run/cdi && cat > /run/cdi/{name} <<'END'\n{text}\nEND");
         cluster.on_host("m1", &write).ok();
@@ -86,7 +86,7 @@ fn cdi_device_applies_all_container_edits() {
 fn shared_mounts_propagate_between_host_and_container() {
     let cluster = Cluster::unjoined(1);
     cluster.load_busybox("m1");
-    let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
+    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
     let host = |line: &str| cluster.on_host("m1", line).ok();
     host("mkdir /run/both && mount --bind /run/both /run/both && mount --make-private /run/both");
     let run = |options: &str, line: &str| {
@@ -104,9 +104,9 @@ fn shared_mounts_propagate_between_host_and_container() {
     docker.shell(&privileged).ok();
     assert_eq!(host("cat /run/both/in/file"), "inner");
     for mode in ["rshared", "rslave"] {
-        let name =
+        let line =
             format!("docker run -d --name {mode} -v /run/both:/both:{mode} busybox sleep 1000");
-        docker.shell(&name).ok();
+        docker.shell(&line).ok();
     }
     host(
         "mkdir /run/both/out && mount -t tmpfs t /run/both/out && echo outer > /run/both/out/file",
@@ -123,7 +123,7 @@ fn shared_mounts_propagate_between_host_and_container() {
 fn remote_hosts_reach_only_published_ports() {
     let cluster = Cluster::unjoined(2);
     cluster.load_busybox("m1");
-    let Some(docker) = DockerCli::on(&cluster, "m1") else { return };
+    let Some(docker) = DockerCli::for_node(&cluster, "m1") else { return };
     let serve =
         "mkdir /www; echo here > /www/index.html; httpd -p 80 -h /www; exec httpd -f -p 81 -h /www";
     docker.shell(&format!("docker run -d --name web -p 8080:80 busybox sh -c '{serve}'")).ok();

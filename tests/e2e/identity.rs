@@ -218,9 +218,9 @@ fn nodes_renew_expired_certificates_with_their_keys() {
         file.set_modified(issued_at).expect("failed to set modification time");
         cluster.lab().start(host).expect("start");
         eventually(&format!("{host} has a valid certificate"), || {
-            let now = identity(&cluster, host);
-            let valid = !now.is_expired(SystemTime::now());
-            if valid { Ok(()) } else { Err(format!("{now:?}")) }
+            let current = identity(&cluster, host);
+            let valid = !current.is_expired(SystemTime::now());
+            if valid { Ok(()) } else { Err(format!("{current:?}")) }
         });
         wait_status(&cluster, "m1", &format!("{host} Ready"));
     }

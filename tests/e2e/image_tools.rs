@@ -11,7 +11,7 @@ struct Fixture {
 
 impl Fixture {
     /// Prints a message and returns `None` if any tool is not installed.
-    fn with(tools: &[&str]) -> Option<Self> {
+    fn with_tools(tools: &[&str]) -> Option<Self> {
         for tool in tools {
             find_tool(tool)?;
         }
@@ -42,7 +42,7 @@ impl Fixture {
 
 #[test]
 fn loads_umoci_image_with_tag_and_digest() {
-    let Some(fixture) = Fixture::with(&["umoci", "skopeo"]) else { return };
+    let Some(fixture) = Fixture::with_tools(&["umoci", "skopeo"]) else { return };
     fixture.save("busybox", "ours.tar");
     fixture.run(
         "mkdir layout; tar -C layout -xf ours.tar; \
@@ -60,7 +60,7 @@ fn loads_umoci_image_with_tag_and_digest() {
 
 #[test]
 fn buildah_multi_platform_image_survives_load_and_push() {
-    let Some(fixture) = Fixture::with(&["buildah", "skopeo"]) else { return };
+    let Some(fixture) = Fixture::with_tools(&["buildah", "skopeo"]) else { return };
     let Some(_registry) = Registry::start(&fixture.cluster, "m1") else { return };
     let image = format!("{REGISTRY}/tools/both:1");
     let digest = fixture.run(&format!(

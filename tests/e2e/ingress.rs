@@ -19,7 +19,7 @@ fn get_from_node(
 }
 
 /// Succeeds if a connection to the port cannot be established.
-fn is_closed(address: &str, port: u16) -> Result<(), String> {
+fn check_closed(address: &str, port: u16) -> Result<(), String> {
     match TcpStream::connect_timeout(
         &format!("{address}:{port}").parse().unwrap(),
         Duration::from_secs(1),
@@ -67,7 +67,7 @@ fn host_port_binds_only_task_node_and_address() {
     cluster.wait_running("m1", "web", 1);
     eventually("the task's node responds", || get(&cluster.address("w1"), 8082));
     get_from_node(&cluster, "w1", "127.0.0.1", 8082).unwrap();
-    is_closed(&cluster.address("m1"), 8082).unwrap();
+    check_closed(&cluster.address("m1"), 8082).unwrap();
     let ports = "swarmctl service ps --format '{{.Ports}}' web";
     assert_eq!(cluster.shell("m1", ports).ok(), "*:8082->80/tcp");
     let publish = "--publish mode=host,published=8083,target=80,host_ip=127.0.0.1";
@@ -76,9 +76,9 @@ fn host_port_binds_only_task_node_and_address() {
     eventually("the configured address responds", || {
         get_from_node(&cluster, "w1", "127.0.0.1", 8083)
     });
-    is_closed(&cluster.address("w1"), 8083).unwrap();
+    check_closed(&cluster.address("w1"), 8083).unwrap();
     cluster.shell("m1", "swarmctl service rm web inner").ok();
-    eventually("the port is closed again", || is_closed(&cluster.address("w1"), 8082));
+    eventually("the port is closed again", || check_closed(&cluster.address("w1"), 8082));
 }
 
 #[test]
@@ -94,12 +94,12 @@ fn ports_are_assigned_dynamically_and_released() {
     assert!((30_000..=32_767).contains(&port), "{output}");
     assert_eq!(output, format!("*:{port}->80/tcp"));
     eventually("the assigned port responds", || get(&cluster.address("m1"), port));
-    let again = "swarmctl service create -d --name again --publish 8084:80 busybox sleep 1";
-    let error = cluster.shell("m1", again).failure();
+    let duplicate = "swarmctl service create -d --name again --publish 8084:80 busybox sleep 1";
+    let error = cluster.shell("m1", duplicate).failure();
     assert!(error.contains("8084") && error.contains("fixed"), "{error}");
     cluster.shell("m1", "swarmctl service rm any fixed").ok();
     for port in [port, 8084] {
-        eventually("the port is closed", || is_closed(&cluster.address("m1"), port));
+        eventually("the port is closed", || check_closed(&cluster.address("m1"), port));
     }
     cluster.create_web("again", "--publish 8084:80");
     cluster.wait_running("m1", "again", 1);
@@ -128,11 +128,11 @@ fn update_publishes_and_unpublishes_ports() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_web("web", "--update-monitor 1ms");
     cluster.wait_running("m1", "web", 1);
-    is_closed(&cluster.address("m1"), 8085).unwrap();
+    check_closed(&cluster.address("m1"), 8085).unwrap();
     cluster.shell("m1", "swarmctl service update -q --publish-add 8085:80 web").ok();
     eventually("the port is open", || get(&cluster.address("m1"), 8085));
     cluster.shell("m1", "swarmctl service update -q --publish-rm 80 web").ok();
-    eventually("the port is closed", || is_closed(&cluster.address("m1"), 8085));
+    eventually("the port is closed", || check_closed(&cluster.address("m1"), 8085));
 }
 
 #[test]

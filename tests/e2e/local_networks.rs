@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use support::{Cluster, Container, eventually, get};
 
-fn page(from: &Container, host: &str) -> Result<String, String> {
+fn fetch_page(from: &Container, host: &str) -> Result<String, String> {
     let addresses = from.resolve(host)?;
     let address = addresses.first().ok_or("no address")?;
     from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
@@ -28,7 +28,7 @@ fn bridge_network_scopes_dns_and_ports_to_node() {
         });
         let hostname = web.run("hostname").ok();
         for name in ["web", "web.lan", &hostname] {
-            assert_eq!(page(&client, name).as_ref(), Ok(&hostname), "{name} on {node}");
+            assert_eq!(fetch_page(&client, name).as_ref(), Ok(&hostname), "{name} on {node}");
         }
         let published =
             eventually("the published port responds", || get(&cluster.address(node), 8085));
@@ -44,7 +44,7 @@ fn macvlan_tasks_are_reachable_on_host_network() {
     let machine = cluster.lab().machine_address().to_string();
     let (net, _) = machine.rsplit_once('.').unwrap();
     let create =
-        |rest: &str| cluster.shell("m1", &format!("swarmctl network create -d macvlan {rest}"));
+        |args: &str| cluster.shell("m1", &format!("swarmctl network create -d macvlan {args}"));
     for (flags, missing) in [("", "parent=LINK"), ("-o parent=eth0", "--subnet")] {
         let error = create(&format!("{flags} lan")).failure();
         assert!(error.contains(missing), "{error}");
@@ -58,8 +58,8 @@ fn macvlan_tasks_are_reachable_on_host_network() {
     let (web, client) = (cluster.container("web", "w1"), cluster.container("client", "m1"));
     assert!(web.address().starts_with(&format!("{net}.19")), "{}", web.address());
     let hostname = web.run("hostname").ok();
-    eventually("the task is reachable over the host network", || page(&client, "web"));
-    assert_eq!(page(&client, "web"), Ok(hostname.clone()));
+    eventually("the task is reachable over the host network", || fetch_page(&client, "web"));
+    assert_eq!(fetch_page(&client, "web"), Ok(hostname.clone()));
     let outside =
         eventually("the task is reachable from outside the cluster", || get(&web.address(), 80));
     assert_eq!(outside.trim_end(), hostname);
@@ -71,7 +71,7 @@ fn macvlan_tasks_are_reachable_on_host_network() {
         }
         web.in_network(|| std::process::Command::new("ip").args(["link", "del", "eth0"]).status())
             .unwrap();
-        eventually("the link is restored", || match page(&client, "web") {
+        eventually("the link is restored", || match fetch_page(&client, "web") {
             Ok(actual) if actual == hostname => Ok(()),
             other => Err(format!("{other:?}")),
         });

@@ -65,10 +65,10 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
 
 #[test]
 fn logs_are_complete_sorted_and_omit_replaced_tasks() {
-    const LONG: usize = 40_000;
+    const LINE_LENGTH: usize = 40_000;
     let cluster = Cluster::with_busybox(1, 1);
     let script = format!(
-        "awk 'BEGIN {{ for (i = 0; i < {LONG}; i++) printf \"x\"; print \"\" }}'; \
+        "awk 'BEGIN {{ for (i = 0; i < {LINE_LENGTH}; i++) printf \"x\"; print \"\" }}'; \
          echo sent by $(hostname); exec sleep 1000"
     );
     let flags = ["--name", "s", "--replicas", "2"];
@@ -82,7 +82,7 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
         lines if lines.len() == 4 => Ok(()),
         lines => Err(format!("{} lines", lines.len())),
     });
-    let long = logs("--tail 2").iter().filter(|line| line.len() == LONG).count();
+    let long = logs("--tail 2").iter().filter(|line| line.len() == LINE_LENGTH).count();
     assert_eq!(long, 2, "expected one long line per task");
     cluster.shell("m1", "swarmctl service update --force --update-monitor 1ms s").ok();
     eventually("the new tasks have logged all lines", || match logs("--tail 1") {

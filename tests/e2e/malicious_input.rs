@@ -6,7 +6,7 @@ use std::process::Command;
 use support::{Cluster, Outcome, busybox, eventually};
 
 /// Script that derives the image `long:1` from busybox, with a 100,000-character file name.
-const LONG_NAME: &str = r#"
+const LONG_NAME_SCRIPT: &str = r#"
     cd "$1"; mkdir image; tar -xf "$2" -C image; chmod -R u+rwX image; cd image
     layer=$(ls | grep '^[0-9a-f]*[.]tar$'); config=$(ls | grep '^[0-9a-f]\{64\}[.]json$')
     name=$(head -c 100000 /dev/zero | tr '\0' n)
@@ -24,7 +24,7 @@ fn unpack_failure_is_brief_and_blocks_no_tasks() {
     let dir = tempfile::tempdir().unwrap();
     let archive = busybox();
     let output = Command::new("sh")
-        .args(["-euc", LONG_NAME, "sh"])
+        .args(["-euc", LONG_NAME_SCRIPT, "sh"])
         .args([dir.path(), archive.as_path()])
         .output()
         .unwrap();

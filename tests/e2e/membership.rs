@@ -19,8 +19,8 @@ fn wait_managers(cluster: &Cluster, node: &str, expected: usize) {
         let actual = managers(cluster, node);
         let available =
             actual.iter().filter(|m| m.ends_with(" Leader") || m.ends_with(" Reachable"));
-        let all = available.count() == expected && actual.len() == expected;
-        if all { Ok(()) } else { Err(format!("{actual:?}")) }
+        let all_available = available.count() == expected && actual.len() == expected;
+        if all_available { Ok(()) } else { Err(format!("{actual:?}")) }
     });
 }
 
@@ -118,7 +118,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
 #[test]
 fn concurrent_promotions_and_demotions_succeed() {
     let cluster = Cluster::new(1, 2);
-    let both = |verb: &str| {
+    let run_on_both = |verb: &str| {
         std::thread::scope(|scope| {
             for node in ["w1", "w2"] {
                 let cluster = &cluster;
@@ -126,13 +126,13 @@ fn concurrent_promotions_and_demotions_succeed() {
             }
         });
     };
-    both("promote");
+    run_on_both("promote");
     wait_managers(&cluster, "m1", 3);
     eventually("both new managers serve requests", || {
         let served = ["w1", "w2"].map(|node| cluster.ctl(node, &["node", "ls"]).code);
         if served == [Some(0), Some(0)] { Ok(()) } else { Err(format!("{served:?}")) }
     });
-    both("demote");
+    run_on_both("demote");
     wait_managers(&cluster, "m1", 1);
     cluster.ctl("m1", &["config", "create", "after", "/etc/hostname"]).ok();
 }
@@ -293,7 +293,7 @@ fn commands_apply_exactly_once_across_leader_kills() {
                     let followers = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
                     let mut actual = followers.map(|m| cluster.leader(m));
                     let next =
-                        actual.find(|actual| actual.as_ref().is_ok_and(|now| *now != leader));
+                        actual.find(|actual| actual.as_ref().is_ok_and(|name| *name != leader));
                     next.unwrap_or_else(|| Err("no leader".into()))
                 });
                 // Restart the daemon, as a service manager would.

@@ -95,15 +95,15 @@ fn ports_respect_bind_address_and_local_mode() {
     let publish = "--publish 127.0.0.1:8091:80 --publish published=8092,target=80,mode=local";
     cluster.create_web("web", &format!("{publish} {on_w1}"));
     cluster.wait_running("m1", "web", 1);
-    let local = |node: &str, address: &str, port| {
+    let get_on_node = |node: &str, address: &str, port| {
         cluster.lab().in_network(node, || get(address, port)).map_err(|e| e.to_string())?
     };
     for node in ["m1", "w1"] {
         eventually(&format!("the loopback address of {node} responds"), || {
-            local(node, "127.0.0.1", 8091)
+            get_on_node(node, "127.0.0.1", 8091)
         });
         get(&cluster.address(node), 8091).unwrap_err();
-        local(node, &cluster.address(node), 8091).unwrap_err();
+        get_on_node(node, &cluster.address(node), 8091).unwrap_err();
     }
     eventually("the task's node responds", || get(&cluster.address("w1"), 8092));
     get(&cluster.address("m1"), 8092).unwrap_err();
@@ -117,7 +117,7 @@ fn ports_respect_bind_address_and_local_mode() {
     cluster.create_web("other", &format!("--publish {m1_address}:8091:80 {on_w1}"));
     cluster.wait_running("m1", "other", 1);
     eventually("the other service responds", || get(&m1_address, 8091));
-    local("m1", "127.0.0.1", 8091).unwrap();
+    get_on_node("m1", "127.0.0.1", 8091).unwrap();
     let create = "swarmctl service create -d --name third --publish";
     let conflict = cluster.shell("m1", &format!("{create} 8091:80 busybox sleep 1")).failure();
     assert!(conflict.contains("8091") && conflict.contains("third"), "{conflict}");
@@ -152,7 +152,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
     });
     let client = cluster.container("client", "m1");
     let virtual_address = client.resolve("db").unwrap().pop_first().unwrap();
-    let reset = |address: &str, port: u16| {
+    let check_reset = |address: &str, port: u16| {
         let mut stream = TcpStream::connect((address, port)).map_err(|e| e.to_string())?;
         // The read blocks until its timeout, which keeps the connection idle.
         stream.set_read_timeout(Some(Duration::from_millis(2500))).unwrap();
@@ -165,10 +165,10 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
         }
     };
     eventually("the idle connection to the VIP is reset", || {
-        client.in_network(|| reset(&virtual_address, 80))
+        client.in_network(|| check_reset(&virtual_address, 80))
     });
     eventually("the idle connection to the published port is reset", || {
-        reset(&cluster.address("m1"), 8093)
+        check_reset(&cluster.address("m1"), 8093)
     });
     let output = cluster.shell("m1", "swarmctl service inspect --pretty db").ok();
     assert!(output.contains("source-hash") && output.contains("1s"), "{output}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use support::{Cluster, Container, eventually, get};
 
 /// Fetches the page at `address` from inside a container.
-pub fn page(from: &Container, address: &str) -> Result<String, String> {
+pub fn fetch_page(from: &Container, address: &str) -> Result<String, String> {
     from.in_network(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
@@ -28,8 +28,8 @@ fn large_payloads_round_trip_across_nodes() {
     let cluster = client_server_cluster();
     let (client, web) = (cluster.container("client", "m1"), cluster.container("web", "w1"));
     let hostname = web.run("hostname").ok();
-    eventually("the remote task serves its page", || page(&client, &web.address()));
-    assert_eq!(page(&client, &web.address()), Ok(hostname));
+    eventually("the remote task serves its page", || fetch_page(&client, &web.address()));
+    assert_eq!(fetch_page(&client, &web.address()), Ok(hostname));
     let listener = web.in_network(|| TcpListener::bind("0.0.0.0:9000")).unwrap();
     let echo = std::thread::spawn(move || {
         let (mut stream, peer) = listener.accept().unwrap();
@@ -70,7 +70,7 @@ fn vip_balances_across_tasks_on_all_nodes() {
         let virtual_address = client.resolve("web").unwrap().pop_first().unwrap();
         eventually(&format!("all tasks respond to the client on {node}"), || {
             let pages: Result<BTreeSet<String>, String> =
-                (0..30).map(|_| page(&client, &virtual_address)).collect();
+                (0..30).map(|_| fetch_page(&client, &virtual_address)).collect();
             let pages = pages?;
             if pages == names { Ok(()) } else { Err(format!("{pages:?} of {names:?}")) }
         });
@@ -78,7 +78,8 @@ fn vip_balances_across_tasks_on_all_nodes() {
     // A task can reach its own service, including itself (hairpin).
     let web = cluster.container("web", "m1");
     let virtual_address = web.resolve("web").unwrap().pop_first().unwrap();
-    let pages: BTreeSet<String> = (0..30).map(|_| page(&web, &virtual_address).unwrap()).collect();
+    let pages: BTreeSet<String> =
+        (0..30).map(|_| fetch_page(&web, &virtual_address).unwrap()).collect();
     assert_eq!(pages, names);
 }
 
@@ -120,14 +121,17 @@ fn networks_are_isolated_and_services_can_join_several() {
     let (front_server, back_server) =
         (cluster.container("front", "w1"), cluster.container("back", "w1"));
     for target in [&front_server, &back_server] {
-        eventually("both networks are reachable", || page(&both, &target.address()));
+        eventually("both networks are reachable", || fetch_page(&both, &target.address()));
     }
     for service in ["front", "back"] {
         let address = both.resolve(service).unwrap().pop_first().unwrap();
-        assert!(page(&both, &address).is_ok(), "{service} should be reachable through its VIP");
+        assert!(
+            fetch_page(&both, &address).is_ok(),
+            "{service} should be reachable through its VIP"
+        );
     }
     assert_eq!(both.addresses().len(), 2);
-    eventually("the attached network is reachable", || page(&outer, &front_server.address()));
+    eventually("the attached network is reachable", || fetch_page(&outer, &front_server.address()));
     // Check isolation across nodes and on the same node. `back` has a listening server.
     for target in [back_server.address(), both.addresses()[1].clone()] {
         let probe = format!("nc -w 2 {target} 80 </dev/null");
@@ -143,7 +147,7 @@ fn networks_are_isolated_and_services_can_join_several() {
 #[test]
 fn rejects_invalid_subnets_and_uses_configured_subnet() {
     let cluster = Cluster::with_busybox(1, 0);
-    let create = |rest: &str| cluster.shell("m1", &format!("swarmctl network create {rest}"));
+    let create = |args: &str| cluster.shell("m1", &format!("swarmctl network create {args}"));
     create("--subnet 10.77.0.0/24 --gateway 10.77.0.1 mine").ok();
     let error = create("--subnet 10.0.0.0/25 other").failure();
     assert!(error.contains("overlaps") && error.contains("network ingress"), "{error}");

@@ -7,9 +7,9 @@ use support::{Cluster, Container, eventually};
 use crate::network;
 
 /// Resolves `name` and fetches its page from inside a container.
-fn page(from: &Container, name: &str) -> Result<String, String> {
+fn fetch_page(from: &Container, name: &str) -> Result<String, String> {
     let address = from.resolve(name)?.pop_first().ok_or("no address")?;
-    network::page(from, &address)
+    network::fetch_page(from, &address)
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn connect_and_disconnect_survive_daemon_restart() {
     // The command returns only after the container is connected.
     ctl("network connect --alias visitor lab probe.1").ok();
     let hostname = web.run("hostname").ok();
-    assert_eq!(page(&probe, "web").unwrap(), hostname);
+    assert_eq!(fetch_page(&probe, "web").unwrap(), hostname);
     let address = probe.addresses().pop().unwrap();
     eventually("the other node resolves the task's names", || {
         let both = [web.resolve("visitor")?, web.resolve("probe")?];
@@ -44,7 +44,7 @@ fn connect_and_disconnect_survive_daemon_restart() {
     // A container that had no cluster network keeps its default route.
     ctl("network connect lab alone.1").ok();
     let alone = cluster.container("alone", "m1");
-    assert_eq!(page(&alone, "web").unwrap(), hostname);
+    assert_eq!(fetch_page(&alone, "web").unwrap(), hostname);
     assert!(alone.run("ip route show default").ok().contains("eth0"));
 
     let daemon = cluster.process("m1", "swarmd").unwrap();
@@ -54,7 +54,7 @@ fn connect_and_disconnect_survive_daemon_restart() {
         pid if pid != daemon => Ok(()),
         pid => Err(format!("still {pid}")),
     });
-    assert_eq!(page(&probe, "web").unwrap(), hostname);
+    assert_eq!(fetch_page(&probe, "web").unwrap(), hostname);
     eventually("the manager is available again", || {
         // An earlier attempt may have succeeded even though its response was lost.
         let outcome = ctl("network disconnect --force lab probe.1");

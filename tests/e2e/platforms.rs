@@ -29,8 +29,8 @@ fn multi_platform_build_pushes_image_index() {
     let path = dir.path().display().to_string();
     let write = |text: &str| std::fs::write(dir.path().join("Dockerfile"), text).unwrap();
     write("FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /\nLABEL for=$TARGETARCH\n");
-    let both = "linux/amd64,linux/arm64";
-    let build = ["build", "--push", "--platform", both, "-t", "tools/files:1", &path];
+    let platforms = "linux/amd64,linux/arm64";
+    let build = ["build", "--push", "--platform", platforms, "-t", "tools/files:1", &path];
     let output = cluster.ctl("m1", &build).ok();
     assert!(output.contains("Building for linux/arm64 on this node"), "{output}");
 

@@ -12,7 +12,7 @@ const PORT: u16 = 8094;
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 
 /// Runs an echo server on port 80 of a container until the test exits.
-fn echo(container: &Container) {
+fn start_echo_server(container: &Container) {
     let listener = container.in_network(|| TcpListener::bind("0.0.0.0:80")).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -87,7 +87,7 @@ fn proxy_header_on_published_port_survives_daemon_outage() {
     cluster.create_idle("web", &format!("--network net {publish} --constraint node.hostname==w1"));
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
     let web = cluster.container("web", "w1");
-    echo(&web);
+    start_echo_server(&web);
     cluster.wait_running("m1", "web", 1);
     cluster.wait_running("m1", "client", 1);
     let published: Ipv4Addr = cluster.address("w1").parse().unwrap();

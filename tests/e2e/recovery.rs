@@ -183,7 +183,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let recover = ["cluster", "recover", "--from", &name, "--advertise-addr", &address];
     let node_flags = ["--listen-addr", &listen, "--state-dir", &state, "--hostname", "m1"];
     let run_recover =
-        |rest: &[&str]| cluster.ctl("m1", &[&recover[..], &node_flags[..], rest].concat());
+        |args: &[&str]| cluster.ctl("m1", &[&recover[..], &node_flags[..], args].concat());
     let plan = run_recover(&["--key-file", &key, "--dry-run"]).ok();
     for expected in ["Recover cluster", "index", "all changes after", "a new node", "1 secrets"] {
         assert!(plan.contains(expected), "{expected}: {plan}");
@@ -257,7 +257,7 @@ fn recovers_from_state_directory_and_keeps_backup() {
     let recover = ["cluster", "recover", "--from", &state, "--advertise-addr", &address];
     let node_flags = ["--listen-addr", &listen, "--state-dir", &state, "--hostname", "m2"];
     let run_recover =
-        |rest: &[&str]| cluster.ctl("m2", &[&recover[..], &node_flags[..], rest].concat());
+        |args: &[&str]| cluster.ctl("m2", &[&recover[..], &node_flags[..], args].concat());
     let plan = run_recover(&["--dry-run"]).ok();
     for expected in ["none on this manager", "an existing node", "will rejoin as workers"] {
         assert!(plan.contains(expected), "{expected}: {plan}");
@@ -310,7 +310,7 @@ fn automatic_snapshots_respect_retention_limit() {
     assert!(error.contains("between 1 and 1000, got 0"), "{error}");
 }
 
-const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
+const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
      use \"swarmctl unlock\" to unlock it.";
 
 /// Reads a node's lock file, which changes whenever the unlock key does.
@@ -324,10 +324,10 @@ fn wait_locked(cluster: &Cluster, node: &str, before: &str) {
     let path = cluster.state_dir(node).join("cluster/certificates/swarm-node.pem");
     eventually(&format!("{node} has locked its keys with the new unlock key"), || {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let now = read_lock_file(cluster, node);
-        let settled = now != before && now.contains("\"rotating\": false");
+        let contents = read_lock_file(cluster, node);
+        let settled = contents != before && contents.contains("\"rotating\": false");
         let locked = text.contains("LOCKED KEY") && !text.contains("PRIVATE KEY");
-        if settled && locked { Ok(()) } else { Err(now) }
+        if settled && locked { Ok(()) } else { Err(contents) }
     });
 }
 
@@ -352,9 +352,13 @@ fn data_key_rotation_preserves_state_and_containers() {
     cluster.ctl("m2", &["update", "--rotate-data-keys"]).ok();
     for (node, before) in hosts.iter().zip(&before) {
         eventually(&format!("{node} has only the new key"), || {
-            let now = data_keys(&cluster, node);
-            let other = now.get(8..).is_some_and(|key| !before.ends_with(key));
-            if now.len() == 40 && other { Ok(()) } else { Err(format!("{} bytes", now.len())) }
+            let keys = data_keys(&cluster, node);
+            let is_new_key = keys.get(8..).is_some_and(|key| !before.ends_with(key));
+            if keys.len() == 40 && is_new_key {
+                Ok(())
+            } else {
+                Err(format!("{} bytes", keys.len()))
+            }
         });
     }
     let before = pids(&cluster, "s", &["m1"]);
@@ -363,8 +367,8 @@ fn data_key_rotation_preserves_state_and_containers() {
     }
     eventually("all nodes are ready", || {
         let actual = nodes(&cluster, "m1");
-        let all = actual.iter().filter(|n| n.contains(" Ready ")).count();
-        if all == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
+        let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
+        if ready == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert!(cluster.ctl("m1", &["service", "ls"]).ok().contains(" s "));
     assert!(
@@ -409,15 +413,15 @@ fn locked_manager_rejects_requests_until_unlocked() {
         wait_locked(&cluster, node, "");
     }
     eventually("m2 has replaced the key that was stored in plaintext", || {
-        let now = certificate_pem(&cluster, "m2");
-        (now != certificate).then_some(()).ok_or(now)
+        let current = certificate_pem(&cluster, "m2");
+        (current != certificate).then_some(()).ok_or(current)
     });
     let before = pids(&cluster, "s", &["m2"]);
     restart(&cluster, "m2");
     assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: locked"));
     for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["leave"], &["init"]] {
         let error = cluster.ctl("m2", args).failure();
-        assert!(error.contains(LOCKED), "{args:?}: {error}");
+        assert!(error.contains(LOCKED_MESSAGE), "{args:?}: {error}");
     }
     assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should keep running");
     let other = format!("SWMKEY-1-{}", "A".repeat(43));
@@ -428,8 +432,8 @@ fn locked_manager_rejects_requests_until_unlocked() {
     ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
     eventually("m2 is a manager again", || {
         let actual = nodes(&cluster, "m2");
-        let all = actual.iter().filter(|n| n.contains(" Ready ")).count();
-        if all == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
+        let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
+        if ready == 3 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert_eq!(pids(&cluster, "s", &["m2"]), before);
 
@@ -451,8 +455,8 @@ fn locked_manager_rejects_requests_until_unlocked() {
         if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
     });
     eventually("m1 stores its keys unlocked", || {
-        let now = read_lock_file(&cluster, "m1");
-        if now.contains("\"keys\": []") { Ok(()) } else { Err(now) }
+        let contents = read_lock_file(&cluster, "m1");
+        if contents.contains("\"keys\": []") { Ok(()) } else { Err(contents) }
     });
     restart(&cluster, "m1");
     eventually("m1 serves requests", || match nodes(&cluster, "m1") {

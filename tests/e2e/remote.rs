@@ -15,7 +15,7 @@ use tempfile::TempDir;
 mod audit;
 
 const FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
-const STACK: &str = "com.docker.stack.namespace=shop";
+const STACK_LABEL: &str = "com.docker.stack.namespace=shop";
 
 /// A cluster and a remote user's home directory, which holds the user's contexts.
 struct RemoteUser {
@@ -78,7 +78,7 @@ fn enforces_role_permissions() {
     }
     remote.cluster.create_idle("other", "--constraint node.role==worker");
     remote.cluster.wait_running("m1", "other", 1);
-    let create = format!("service create --label {STACK} --name shop_web busybox sleep 1000");
+    let create = format!("service create --label {STACK_LABEL} --name shop_web busybox sleep 1000");
     // Each command, and whether it is allowed for a viewer, the operator of stack `shop`, and an admin.
     let cases = [
         (create.as_str(), [false, true, false]),
@@ -122,7 +122,8 @@ fn enforces_role_permissions() {
     // Publishing this port would redirect clients of a host process to the operator's container.
     let listen = || TcpListener::bind("127.0.0.1:5432").expect("port should be free");
     let _listener = remote.cluster.lab().in_network("w1", listen).expect("host should be up");
-    let create = format!("service create -d --label {STACK} --name shop_db -p 5432:80 busybox");
+    let create =
+        format!("service create -d --label {STACK_LABEL} --name shop_db -p 5432:80 busybox");
     eventually("the managers detect the port conflict", || {
         let outcome = remote.ctl("ops", &create);
         if outcome.stderr.contains("port 5432 is used by a process") {
@@ -218,7 +219,7 @@ fn context_supports_socket_tls_ssh_and_docker_import() {
     let remote = RemoteUser::new(1, 0);
     remote.add_client("tls", "--role admin");
     remote.wait_authorized("tls");
-    let socket = remote.cluster.lab().env("m1").expect("node should exist in the lab");
+    let socket = remote.cluster.lab().socket_url("m1").expect("node should exist in the lab");
     remote.ctl("default", &format!("context create local --docker host={socket}")).ok();
     // Replace ssh with a local shell, which can reach the same socket.
     let ssh = remote.home.path().join("bin/ssh");

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use support::{Cluster, Container, Target, eventually, get, under_load};
 
 const NODES: [&str; 3] = ["m1", "w1", "w2"];
-const HEALTH: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 1s \
+const HEALTH_FLAGS: &str = "--health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 1s \
     --health-start-period 30s --health-start-interval 100ms";
 
 /// Creates a service with three tasks on published port 8097, and returns a client container.
 fn start(cluster: &Cluster, flags: &str) -> Container {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_idle("client", "--network net --constraint node.hostname==m1");
-    let flags = format!("--network net --publish 8097:80 --replicas 3 {HEALTH} {flags}");
+    let flags = format!("--network net --publish 8097:80 --replicas 3 {HEALTH_FLAGS} {flags}");
     cluster.create_web("web", &flags);
     cluster.wait_running("m1", "client", 1);
     cluster.wait_running("m1", "web", 3);

@@ -104,7 +104,7 @@ fn secret_from_stdin_is_immutable_and_protected_in_use() {
     let script =
         format!("exec {} secret create piped - <{path}", support::binary("swarmctl").display());
     let mut command = Command::new("sh");
-    let host = cluster.lab().env("m1").ok();
+    let host = cluster.lab().socket_url("m1").ok();
     command.args(["-c", &script]).env("SWARM_HOST", host.unwrap_or_default());
     assert_eq!(Outcome::run(&mut command).ok().len(), 25, "expected a secret ID");
     let error = cluster.ctl("m1", &["secret", "create", "piped", &path]).failure();

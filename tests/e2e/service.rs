@@ -5,7 +5,7 @@ use std::time::Duration;
 use support::{Cluster, eventually, eventually_within};
 
 /// Script that prints the memory and PID limits of a container's cgroup.
-const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes pids/pids.max \
+const LIMITS_SCRIPT: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes pids/pids.max \
                       2>/dev/null || cat memory.max pids.max";
 
 #[test]
@@ -44,7 +44,7 @@ fn container_matches_service_spec() {
     assert!(environment.ends_with("sleep 1000"), "{environment}");
     let output = container.run("pwd; stat -c %u:%g /proc/1; hostname; cat /etc/node").ok();
     assert_eq!(output, "/tmp\n65534:65534\nh-1\nm1");
-    assert_eq!(container.run(LIMITS).ok(), format!("{}\n50", 32 << 20));
+    assert_eq!(container.run(LIMITS_SCRIPT).ok(), format!("{}\n50", 32 << 20));
     let mounts = container.run("cat /proc/mounts").ok();
     assert!(mounts.contains("tmpfs /scratch tmpfs"), "{mounts}");
     assert!(mounts.contains(" /data "), "{mounts}");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use support::{Cluster, Container, eventually};
 use swarm_dns::stub::SERVER;
 
-use crate::network::page;
+use crate::network::fetch_page;
 
 fn task_addresses(cluster: &Cluster, service: &str) -> BTreeSet<String> {
     cluster.service_containers(service).iter().map(Container::address).collect()
@@ -70,8 +70,8 @@ fn dns_records_track_task_changes() {
     for replicas in [4, 2] {
         cluster.shell("m1", &format!("swarmctl service scale web={replicas}")).ok();
         eventually("the container count matches the replica count", || {
-            let now = cluster.service_containers("web").len();
-            if now == replicas { Ok(()) } else { Err(format!("{now}")) }
+            let count = cluster.service_containers("web").len();
+            if count == replicas { Ok(()) } else { Err(format!("{count}")) }
         });
         wait_resolved(&client, "tasks.web", &task_addresses(&cluster, "web"));
     }
@@ -143,7 +143,8 @@ fn unhealthy_task_resolves_but_receives_no_traffic() {
     cluster.wait_running("m1", "web", 1);
     let hostname = web.run("hostname").ok();
     eventually("only the healthy task responds", || {
-        let pages: BTreeSet<_> = (0..6).filter_map(|_| page(&client, &service).ok()).collect();
+        let pages: BTreeSet<_> =
+            (0..6).filter_map(|_| fetch_page(&client, &service).ok()).collect();
         if pages == BTreeSet::from([hostname.clone()]) { Ok(()) } else { Err(format!("{pages:?}")) }
     });
 }

@@ -70,7 +70,7 @@ impl SshFixture {
 
     /// Returns the SSH URL of the daemon on m1.
     fn host(&self) -> String {
-        let socket = self.cluster.lab().env("m1").expect("node should exist in the lab");
+        let socket = self.cluster.lab().socket_url("m1").expect("node should exist in the lab");
         let socket = socket.strip_prefix("unix://").expect("expected a unix socket address");
         format!("ssh://root@{}{socket}", self.cluster.address("m1"))
     }

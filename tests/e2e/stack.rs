@@ -133,8 +133,8 @@ fn redeploy_updates_only_changed_services() {
     eventually("all tasks have the new environment", || {
         cluster.service_containers("shop_web").iter().try_for_each(|container| {
             let environment = container.run("tr '\\0' '\\n' </proc/1/environ").stdout;
-            let new = environment.contains("GREETING=good day");
-            if new { Ok(()) } else { Err(format!("{container:?}: {environment}")) }
+            let is_updated = environment.contains("GREETING=good day");
+            if is_updated { Ok(()) } else { Err(format!("{container:?}: {environment}")) }
         })
     });
     assert_eq!(tasks(&cluster, "shop_store"), store, "an unchanged service should keep its tasks");
@@ -144,12 +144,12 @@ fn redeploy_updates_only_changed_services() {
 fn removes_obsolete_services_only_with_prune() {
     let cluster = Cluster::with_busybox(1, 0);
     let files = StackDir::new();
-    let two = "services:\n  a: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
-    let b = "  b: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
-    files.write("compose.yaml", &format!("{two}{b}"));
+    let service_a = "services:\n  a: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
+    let service_b = "  b: {image: busybox, command: sleep 1000, stop_signal: KILL}\n";
+    files.write("compose.yaml", &format!("{service_a}{service_b}"));
     files.deploy(&cluster, "-d").ok();
     cluster.wait_running("m1", "shop_b", 1);
-    files.write("compose.yaml", two);
+    files.write("compose.yaml", service_a);
     files.deploy(&cluster, "-d").ok();
     let names = "swarmctl service ls --format '{{.Name}}'";
     assert_eq!(cluster.shell("m1", names).ok(), "shop_a\nshop_b");

@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Cluster, Container, eventually};
 
-use crate::network::page;
+use crate::network::fetch_page;
 
 /// Connect and read timeout. A broken connection fails within this time.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +70,7 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
     for name in ["near", "far"] {
         let address = old.resolve(name).unwrap().pop_first().unwrap();
         assert_eq!(
-            page(&old, &address),
+            fetch_page(&old, &address),
             Ok(cluster.service_containers(name)[0].run("hostname").ok())
         );
     }
@@ -119,7 +119,7 @@ fn network_can_be_recreated_while_tasks_are_stopping() {
     drop(connect(&old[1], &old[0]));
     let client = cluster.container("client", "m1");
     let web = client.resolve("web").unwrap().pop_first().unwrap();
-    page(&client, &web).unwrap();
+    fetch_page(&client, &web).unwrap();
     assert!(client.resolve("on-w1").is_err(), "the old and new networks should be isolated");
     old.iter().for_each(kill_task);
     eventually("only the new containers remain", || match cluster.shims().len() {

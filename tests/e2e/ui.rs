@@ -107,8 +107,8 @@ impl WebUi {
     fn post(&self, path: &str, page_key: &str, body: &str) -> Result<String, String> {
         let key = format!("X-Swarm-Page: {page_key}");
         let origin = format!("Origin: http://{}", self.host);
-        let kind = "Content-Type: application/x-www-form-urlencoded";
-        let response = self.request("POST", path, &[&origin, &key, kind], body);
+        let content_type = "Content-Type: application/x-www-form-urlencoded";
+        let response = self.request("POST", path, &[&origin, &key, content_type], body);
         response.map(|(_, body)| body)
     }
 }
@@ -237,10 +237,11 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
         format!("/live?page=/services&state={}", state.expect("page should contain a state"));
     let events = BufReader::new(ui.send("GET", &path, &[], ""));
     let mut data = events.lines().map(|line| line.expect("event stream should remain open"));
-    let mut until = |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
+    let mut wait_for_line =
+        |predicate: &dyn Fn(&str) -> bool| data.by_ref().find(|line| predicate(line));
     let is_fresh =
         |line: &str| line.starts_with("data: {\"age\":") && line.contains("\"error\":\"\"");
-    until(&is_fresh).expect("expected an up-to-date status");
+    wait_for_line(&is_fresh).expect("expected an up-to-date status");
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let other = ["m1", "m2", "m3"]
         .into_iter()
@@ -265,8 +266,8 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
     if !run_browser("failover", &browser_ui.link, &[], on_action) {
         on_action("kill-leader");
     }
-    until(&|line| line.contains("/service/late")).expect("new service should appear");
-    until(&is_fresh).expect("expected an up-to-date status after failover");
+    wait_for_line(&|line| line.contains("/service/late")).expect("new service should appear");
+    wait_for_line(&is_fresh).expect("expected an up-to-date status after failover");
 }
 
 /// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the script requests.

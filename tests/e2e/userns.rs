@@ -48,28 +48,28 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
 #[test]
 fn cluster_default_applies_when_userns_is_unset() {
     let cluster = Cluster::with_busybox(1, 0);
-    let info = |default: &str| {
+    let assert_default = |default: &str| {
         let output = cluster.shell("m1", "swarmctl info --format '{{.DefaultUserns}}'").ok();
         assert_eq!(output.trim(), default);
     };
     cluster.shell("m1", "swarmctl update --default-userns host").ok();
-    info("host");
+    assert_default("host");
     cluster.create_idle("old", "");
     cluster.wait_running("m1", "old", 1);
     cluster.shell("m1", "swarmctl update --default-userns auto").ok();
-    info("auto");
+    assert_default("auto");
     cluster.create_idle("new", "--replicas 2");
     cluster.create_idle("needy", "--cap-add SYS_TIME");
     cluster.create_idle("alone", "--network none");
     for (service, count) in [("new", 2), ("needy", 1), ("alone", 1)] {
         cluster.wait_running("m1", service, count);
     }
-    let users =
+    let uids =
         |service| cluster.service_containers(service).iter().map(host_uid).collect::<Vec<_>>();
-    assert_eq!((users("old"), users("needy")), (vec![0], vec![0]));
-    let new = users("new");
+    assert_eq!((uids("old"), uids("needy")), (vec![0], vec![0]));
+    let new = uids("new");
     assert!(new[0] != new[1] && !new.contains(&0), "{new:?}");
-    assert_ne!(users("alone"), [0]);
+    assert_ne!(uids("alone"), [0]);
     let create = "swarmctl service create --name no --userns private --cap-add SYS_TIME busybox";
     let error = cluster.shell("m1", create).failure();
     assert!(error.contains("capability CAP_SYS_TIME requires the host user namespace"), "{error}");

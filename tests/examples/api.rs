@@ -45,8 +45,8 @@ fn main() {
 
 /// Returns the PSS of the socket keeper on m1, in MB.
 fn keeper_memory_mb(cluster: &Cluster) -> f64 {
-    let process = cluster.process("m1", "swarmd-sockets").expect("socket keeper should be running");
-    let text = std::fs::read_to_string(format!("/proc/{process}/smaps_rollup"))
+    let pid = cluster.process("m1", "swarmd-sockets").expect("socket keeper should be running");
+    let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))
         .expect("failed to read smaps_rollup");
     let line = text
         .lines()

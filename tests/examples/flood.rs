@@ -28,9 +28,9 @@ fn main() -> ExitCode {
     let (memory, sessions) = (cluster.daemon_memory("m1"), session_count(&cluster));
     assert!(sessions >= WORKERS.len(), "the workers' logs do not show their sessions");
     let attacks = [
-        ("anonymous peer", flood.anonymous(&cluster, "m1")),
-        ("viewer", flood.grpc(&viewer)),
-        ("read-only socket", flood.docker(&cluster.read_only_socket("m1"))),
+        ("anonymous peer", flood.start_anonymous(&cluster, "m1")),
+        ("viewer", flood.start_grpc(&viewer)),
+        ("read-only socket", flood.start_docker(&cluster.read_only_socket("m1"))),
     ];
     let (start, mut peak, mut latencies, mut failures) = (Instant::now(), memory, Vec::new(), 0);
     while start.elapsed() < duration {

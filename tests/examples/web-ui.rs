@@ -79,20 +79,20 @@ fn deploy(cluster: &Cluster, dir: &TempDir) {
 
 /// Returns the daemon's CPU usage, in percent of a core, during periodic service changes.
 fn cpu_percent(cluster: &Cluster) -> f64 {
-    let process = cluster.process("m1", "swarmd").expect("swarmd should be running");
-    let (start, before) = (Instant::now(), cpu_ticks(process));
+    let pid = cluster.process("m1", "swarmd").expect("swarmd should be running");
+    let (start, before) = (Instant::now(), cpu_ticks(pid));
     for change in 0..CHANGES {
         let scale = format!("stack0_s0={}", 1 + (change + 1) % 2);
         cluster.ctl("m1", &["service", "scale", "-d", &scale]).ok();
         sleep(MEASURE_DURATION / CHANGES);
     }
-    (cpu_ticks(process) - before) / TICKS_PER_SECOND / start.elapsed().as_secs_f64() * 100.0
+    (cpu_ticks(pid) - before) / TICKS_PER_SECOND / start.elapsed().as_secs_f64() * 100.0
 }
 
 /// Returns the user and system CPU time of a process in clock ticks.
-fn cpu_ticks(process: i32) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat"))
-        .expect("process should be running");
+fn cpu_ticks(pid: i32) -> f64 {
+    let text =
+        std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("process should be running");
     let (_, fields) = text.rsplit_once(')').expect("stat should contain the name in parentheses");
     // Fields 14 and 15 (utime and stime). The first two fields precede the closing parenthesis.
     let times = fields.split_whitespace().skip(11).take(2);

@@ -124,7 +124,7 @@ impl Cluster {
         let mut command = Command::new(binary("swarmctl"));
         command
             .args(args)
-            .env("SWARM_HOST", self.lab.env(node).expect("node should exist in the lab"))
+            .env("SWARM_HOST", self.lab.socket_url(node).expect("node should exist in the lab"))
             .env_remove("SWARM_LAB");
         command
     }
@@ -143,13 +143,13 @@ impl Cluster {
 
     /// Returns the IP address of a node.
     pub fn address(&self, node: &str) -> String {
-        let host = self.lab.nodes().iter().find(|h| h.name == node);
+        let host = self.lab.hosts().iter().find(|h| h.name == node);
         host.unwrap_or_else(|| panic!("no node {node}")).address.to_string()
     }
 
     /// Kills a node's daemon and assigns its host a new address, which is returned. The caller must restart the daemon.
     pub fn move_host(&mut self, node: &str) -> String {
-        let host = self.lab.nodes().iter().find(|h| h.name == node);
+        let host = self.lab.hosts().iter().find(|h| h.name == node);
         let [a, b, c, last] = host.unwrap_or_else(|| panic!("no node {node}")).address.octets();
         // This range lies between the manager and worker addresses.
         let address = std::net::Ipv4Addr::new(a, b, c, last + 40);
@@ -219,15 +219,16 @@ impl Cluster {
 
     /// Returns the PID of the process called `name` on a node.
     pub fn process(&self, node: &str, name: &str) -> Result<i32, String> {
-        let network = |path: String| std::fs::read_link(path).ok();
-        let node_netns = self.lab().in_network(node, || network("/proc/thread-self/ns/net".into()));
+        let read_netns = |path: String| std::fs::read_link(path).ok();
+        let node_netns =
+            self.lab().in_network(node, || read_netns("/proc/thread-self/ns/net".into()));
         let node_netns = node_netns.expect("node should be running");
         let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
         let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let expected = name.get(..MAX_COMM_LEN).unwrap_or(name);
         let matches = |pid: &i32| {
             let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            comm.trim() == expected && network(format!("/proc/{pid}/ns/net")) == node_netns
+            comm.trim() == expected && read_netns(format!("/proc/{pid}/ns/net")) == node_netns
         };
         pids.find(matches).ok_or_else(|| format!("no {name} process on {node}"))
     }
@@ -263,7 +264,7 @@ fn write_wrapper(dir: &Path, flags: &str) -> PathBuf {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.show_logs();
+            self.print_logs();
         }
         if let Err(error) = Labs::with_root(self.root.path()).remove(&self.name, &|_| {}) {
             eprintln!("lab {}: {error}", self.name);
@@ -273,8 +274,8 @@ impl Drop for Cluster {
 
 impl Cluster {
     /// Prints the tail of each daemon log after a test failure.
-    fn show_logs(&self) {
-        for host in self.lab.nodes() {
+    fn print_logs(&self) {
+        for host in self.lab.hosts() {
             let path = self.lab.log(&host.name).expect("node should exist in the lab");
             let text = std::fs::read_to_string(path).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();

@@ -82,7 +82,7 @@ impl Container {
 impl Cluster {
     /// Returns the running containers of a service, sorted by task name.
     pub fn service_containers(&self, service: &str) -> Vec<Container> {
-        let nodes = self.lab().nodes().iter();
+        let nodes = self.lab().hosts().iter();
         let mut containers: Vec<Container> =
             nodes.flat_map(|host| containers_on(self, &host.name, service)).collect();
         containers.sort_by(|a, b| a.task.cmp(&b.task));

@@ -79,7 +79,7 @@ impl Responses {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    fn count(&self, is_rejected: bool) {
+    fn record(&self, is_rejected: bool) {
         self.total.fetch_add(1, Ordering::Relaxed);
         self.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
     }
@@ -114,7 +114,7 @@ impl Flood {
         let path = directory.path().join("files");
         let read =
             |file| std::fs::read_to_string(path.join(file)).expect("failed to read client file");
-        let files = ClientFiles::read(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
+        let files = ClientFiles::from_pem(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
         let (files, host) = (files.expect("invalid client files"), cluster.address(node));
         eventually(&format!("{node} accepts {name}"), || {
             self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
@@ -127,7 +127,7 @@ impl Flood {
     }
 
     /// Sends unauthenticated join requests that are missing their last byte.
-    pub fn anonymous(&self, cluster: &Cluster, node: &str) -> Arc<Responses> {
+    pub fn start_anonymous(&self, cluster: &Cluster, node: &str) -> Arc<Responses> {
         let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
         let token: JoinToken = token.parse().expect("invalid join token");
         let address = format!("{}:2377", cluster.address(node));
@@ -147,7 +147,7 @@ impl Flood {
     }
 
     /// Opens watch streams and lists tasks.
-    pub fn grpc(&self, client: &Client) -> Arc<Responses> {
+    pub fn start_grpc(&self, client: &Client) -> Arc<Responses> {
         let responses = Arc::default();
         for client in std::iter::repeat_n(client.clone(), STREAMS) {
             self.repeat(&responses, move || watch(client.clone()));
@@ -159,7 +159,7 @@ impl Flood {
     }
 
     /// Opens event streams, and lists objects with expensive filters.
-    pub fn docker(&self, socket: &Path) -> Arc<Responses> {
+    pub fn start_docker(&self, socket: &Path) -> Arc<Responses> {
         let filter = |pattern: fn(usize) -> String, count| {
             let names: Vec<String> = (0..count).map(pattern).collect();
             let json = serde_json::json!({"name": names}).to_string();
@@ -190,7 +190,7 @@ impl Flood {
             loop {
                 let response = attempt();
                 if let Some(is_rejected) = response.await {
-                    responses.count(is_rejected);
+                    responses.record(is_rejected);
                 }
                 sleep(RETRY_DELAY).await;
             }

@@ -110,8 +110,9 @@ impl<'a> Registry<'a> {
     fn upload(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("failed to start upload");
-        let header = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
-        let location = head.lines().find(header).expect("response should have a Location header");
+        let is_location = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
+        let location =
+            head.lines().find(is_location).expect("response should have a Location header");
         let location = location.split_once(": ").expect("malformed header").1;
         let path = location.trim_start_matches(&format!("http://{REGISTRY}"));
         let path = format!("{path}&digest={digest}");

@@ -71,7 +71,7 @@ impl<'c> Relay<'c> {
     }
 
     /// Stops the relay and returns the number of relayed datagrams.
-    pub fn remove(mut self) -> usize {
+    pub fn stop(mut self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         let relayed = self
             .threads

@@ -25,7 +25,7 @@ impl Cluster {
         command
             .args(["-c", line])
             .env("PATH", format!("{dir}:{path}"))
-            .env("SWARM_HOST", self.lab().env(node).expect("node should exist in the lab"))
+            .env("SWARM_HOST", self.lab().socket_url(node).expect("node should exist in the lab"))
             .env("SWARM_LAB", self.lab().name())
             .env(
                 "SWARM_LAB_ROOT",

@@ -82,14 +82,14 @@ pub fn under_load<T>(
             .collect();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
         stop.store(true, Ordering::Relaxed);
-        let mut all = LoadReport::default();
+        let mut combined = LoadReport::default();
         for client in handles {
             let report = client.join().expect("client thread panicked");
-            all.latencies.extend(report.latencies);
-            all.failed.extend(report.failed);
+            combined.latencies.extend(report.latencies);
+            combined.failed.extend(report.failed);
         }
-        all.elapsed = start.elapsed();
-        (all, result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        combined.elapsed = start.elapsed();
+        (combined, result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 

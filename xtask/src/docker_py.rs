@@ -45,7 +45,7 @@ pub fn run(areas: &[String]) -> Result<()> {
     let mut failed = Vec::new();
     for area in &areas {
         let start_time = Instant::now();
-        let failures = suite.failures(&area.name, &area.tests, &socket)?;
+        let failures = suite.run(&area.name, &area.tests, &socket)?;
         let (total, seconds) = (area.tests.len(), start_time.elapsed().as_secs());
         println!("{}: {} of {total} passed in {seconds} s", area.name, total - failures.len());
         for failure in failures {
@@ -65,9 +65,9 @@ struct Daemon(Lab);
 impl Daemon {
     fn start(lab: Lab) -> Result<Self> {
         // Clean up after an interrupted run.
-        let _ = process::succeeds(&mut lab.lab(&["down"]));
+        let _ = process::succeeds(&mut lab.command(&["down"]));
         let daemon = Self(lab);
-        process::run(&mut daemon.0.lab(&["up", "--managers", "1", "--no-cluster"]))?;
+        process::run(&mut daemon.0.command(&["up", "--managers", "1", "--no-cluster"]))?;
         Ok(daemon)
     }
 
@@ -82,7 +82,7 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        if let Err(error) = process::capture(&mut self.0.lab(&["down"])) {
+        if let Err(error) = process::capture(&mut self.0.command(&["down"])) {
             eprintln!("xtask: failed to remove lab {LAB}: {error:#}");
         }
     }

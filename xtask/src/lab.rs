@@ -31,7 +31,7 @@ impl Lab {
     }
 
     /// Returns a `swarmctl lab` command for this lab.
-    pub fn lab(&self, args: &[&str]) -> Command {
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.swarmctl();
         command.arg("lab").args(args).env("SWARM_LAB", &self.name);
         command
@@ -39,7 +39,7 @@ impl Lab {
 
     /// Returns the `SWARM_HOST` value for a node's daemon.
     fn host(&self, node: &str) -> Result<String> {
-        let export = process::capture(&mut self.lab(&["env", node]))?;
+        let export = process::capture(&mut self.command(&["env", node]))?;
         let host = export.trim().strip_prefix("export SWARM_HOST=");
         host.map(str::to_owned)
             .with_context(|| format!("unexpected output from swarmctl lab env {node}: {export}"))
@@ -54,7 +54,7 @@ impl Lab {
     }
 
     /// Returns a `swarmctl` command that targets a node of the lab.
-    pub fn on(&self, node: &str, args: &[&str]) -> Result<Command> {
+    pub fn node_command(&self, node: &str, args: &[&str]) -> Result<Command> {
         let host = self.host(node)?;
         let mut command = self.swarmctl();
         command.args(args).env("SWARM_HOST", host);
@@ -64,7 +64,7 @@ impl Lab {
     /// Lists the hosts of the lab.
     pub fn hosts(&self) -> Result<Vec<Host>> {
         let args = ["ls", "--name", &self.name, "--format", "json"];
-        let text = process::capture(&mut self.lab(&args))?;
+        let text = process::capture(&mut self.command(&args))?;
         text.lines().map(parse_host).collect()
     }
 
@@ -96,11 +96,8 @@ mod tests {
     #[test]
     fn parses_host_from_lab_ls() {
         let line = r#"{"Address":"198.18.0.11","Node":"m1","State":"running (pid 77)"}"#;
-        let expected = |state: Option<u32>| Host {
-            name: "m1".into(),
-            address: "198.18.0.11".into(),
-            pid: state,
-        };
+        let expected =
+            |pid: Option<u32>| Host { name: "m1".into(), address: "198.18.0.11".into(), pid };
         assert_eq!(parse_host(line).unwrap(), expected(Some(77)));
         assert_eq!(
             parse_host(&line.replace("running (pid 77)", "stopped")).unwrap(),

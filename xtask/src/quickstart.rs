@@ -16,7 +16,7 @@ const MANAGERS: &str = "3";
 const STACK: &str = "demo";
 const COMPOSE: &str = "deploy/demo/compose.yaml";
 /// Name and published port of the frontend service.
-const FRONT: (&str, u16) = ("demo_nginx", 8080);
+const FRONTEND: (&str, u16) = ("demo_nginx", 8080);
 const IMAGES: [&str; 3] = ["nginx", "redis", "web"];
 /// Default lab name of `swarmctl`.
 const LAB: &str = "lab";
@@ -31,13 +31,15 @@ pub fn run() -> Result<()> {
     let bin_dir = workspace::build_debug()?;
     let name = std::env::var("SWARM_LAB").unwrap_or_else(|_| LAB.into());
     let lab = Lab::new(&bin_dir, &name);
-    process::run(&mut lab.lab(&["up", "--managers", MANAGERS]))?;
+    process::run(&mut lab.command(&["up", "--managers", MANAGERS]))?;
     load_images(&lab, &target.join("demo"), &bin_dir)?;
-    process::run(&mut lab.on("m1", &["stack", "deploy", "-c", COMPOSE, STACK])?)?;
+    process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE, STACK])?)?;
     let (host, url, page) = fetch_demo_page(&lab)?;
     println!();
-    process::run(&mut lab.on("m1", &["stack", "ps", "--filter", RUNNING, STACK])?)?;
-    println!("\nResponse from {url} on {}, which runs no task of {}:\n", host.name, FRONT.0);
+    process::run(
+        &mut lab.node_command("m1", &["stack", "ps", "--filter", RUNNING_FILTER, STACK])?,
+    )?;
+    println!("\nResponse from {url} on {}, which runs no task of {}:\n", host.name, FRONTEND.0);
     for line in page.lines() {
         println!("    {line}");
     }
@@ -45,7 +47,7 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
-const RUNNING: &str = "desired-state=running";
+const RUNNING_FILTER: &str = "desired-state=running";
 
 /// Loads the images on the first node. The other nodes fetch them from that node.
 fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
@@ -55,16 +57,16 @@ fn load_images(lab: &Lab, dir: &Path, bin_dir: &Path) -> Result<()> {
     for image in IMAGES {
         let archive = dir.join(format!("{image}.tar"));
         let archive = archive.to_str().context("target directory path is not valid UTF-8")?;
-        process::run(&mut lab.on("m1", &["image", "load", "-i", archive])?)?;
+        process::run(&mut lab.node_command("m1", &["image", "load", "-i", archive])?)?;
     }
     Ok(())
 }
 
 /// Fetches the demo page through a node that runs no frontend task.
 fn fetch_demo_page(lab: &Lab) -> Result<(Host, String, String)> {
-    let (service, port) = FRONT;
-    let args = ["service", "ps", "--filter", RUNNING, "--format", "{{.Node}}", service];
-    let text = process::capture(&mut lab.on("m1", &args)?)?;
+    let (service, port) = FRONTEND;
+    let args = ["service", "ps", "--filter", RUNNING_FILTER, "--format", "{{.Node}}", service];
+    let text = process::capture(&mut lab.node_command("m1", &args)?)?;
     let task_nodes: Vec<&str> = text.lines().map(str::trim).collect();
     let mut hosts = lab.hosts()?.into_iter();
     let host = hosts.find(|host| !task_nodes.contains(&host.name.as_str()));

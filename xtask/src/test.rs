@@ -24,17 +24,17 @@ pub fn run(filters: &[String]) -> Result<()> {
     // nextest reports progress and kills hung tests. Installing it takes eleven minutes of CPU time, longer than the
     // tests, so fall back to `cargo test` if it is missing.
     if process::is_installed("cargo-nextest") || has_nextest() {
-        return with_nextest(&bin_dir, filters);
+        return run_nextest(&bin_dir, filters);
     }
     println!("test: cargo-nextest is not installed; using cargo test");
-    with_cargo(&bin_dir, filters)
+    run_cargo_test(&bin_dir, filters)
 }
 
 fn has_nextest() -> bool {
     process::succeeds(cargo().args(["nextest", "--version"]))
 }
 
-fn with_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
+fn run_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
     let mut command = cargo();
     let threads =
         thread::available_parallelism().map_or(1, NonZero::get).max(MAX_CONCURRENT_CLUSTERS);
@@ -43,7 +43,7 @@ fn with_nextest(bin_dir: &Path, filters: &[String]) -> Result<()> {
     process::run(command.args(filters)).context("some tests failed")
 }
 
-fn with_cargo(bin_dir: &Path, filters: &[String]) -> Result<()> {
+fn run_cargo_test(bin_dir: &Path, filters: &[String]) -> Result<()> {
     let scopes: [&[&str]; 2] =
         [&["--workspace", "--exclude", CLUSTER_TESTS], &["--package", CLUSTER_TESTS]];
     let mut failed = Vec::new();

@@ -105,12 +105,12 @@ impl Agent {
         let lease = Lease::new(lease);
         let task_dir = config.state_dir.join("tasks");
         let (task_store, task_ids) = open_task_store(&task_dir)?;
-        let fetcher = fetcher(&config, &assignments, &session);
+        let fetcher = new_fetcher(&config, &assignments, &session);
         let paths = PathMonitor::new(config.net.clone(), assignments.clone());
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await?;
         let reports = StatusQueue::new(task_store.clone());
-        let doctor = doctor(&config, &networks, &paths, &assignments, &session, &reports);
+        let doctor = new_doctor(&config, &networks, &paths, &assignments, &session, &reports);
         let executor = Arc::new(NodeExecutor::new(NodeContext {
             engine: config.engine.clone(),
             networks: networks.clone(),
@@ -206,7 +206,7 @@ impl Agent {
     }
 }
 
-fn fetcher(
+fn new_fetcher(
     config: &AgentConfig,
     assignments: &watch::Receiver<Option<Arc<Assignments>>>,
     session: &watch::Receiver<SessionState>,
@@ -219,7 +219,7 @@ fn fetcher(
     )
 }
 
-fn doctor(
+fn new_doctor(
     config: &AgentConfig,
     networks: &Networks,
     paths: &PathMonitor,
@@ -257,7 +257,7 @@ async fn restore_networks(
         node_id: config.credentials.identity().node_id.clone(),
         local,
         attachments: config.attachments.list(),
-        host_names: HostResolvConf::open(config.resolv_conf.clone()).await,
+        host_resolv_conf: HostResolvConf::open(config.resolv_conf.clone()).await,
         resolver,
         cancel,
     });

@@ -87,11 +87,11 @@ impl Assignments {
             Item::Task(t) => drop(self.tasks.insert(t.id.clone(), t.into())),
             Item::Secret(s) => {
                 self.set_template(&s.id, s.is_template);
-                self.secrets.insert(s.id, data(s.data));
+                self.secrets.insert(s.id, wrap_data(s.data));
             }
             Item::Config(c) => {
                 self.set_template(&c.id, c.is_template);
-                self.configs.insert(c.id, data(c.data));
+                self.configs.insert(c.id, wrap_data(c.data));
             }
             Item::Network(n) => drop(self.networks.insert(n.id.clone(), n.into())),
             Item::Endpoint(e) => drop(self.endpoints.insert(e.id.clone(), e.into())),
@@ -102,7 +102,7 @@ impl Assignments {
             }
             Item::Tunnel(t) => {
                 let secrets = t.secrets.into_iter();
-                self.tunnel_secrets = secrets.map(|s| (s.epoch, data(s.secret))).collect();
+                self.tunnel_secrets = secrets.map(|s| (s.epoch, wrap_data(s.secret))).collect();
             }
         }
     }
@@ -143,12 +143,12 @@ impl Assignments {
     }
 
     /// Returns the IDs of the networks to which `tasks` are attached.
-    pub fn networks_of<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a str> {
+    pub fn network_ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a str> {
         tasks.flat_map(|t| t.networks.iter().map(|n| n.network_id.as_str())).collect()
     }
 }
 
-fn data(bytes: Vec<u8>) -> Data {
+fn wrap_data(bytes: Vec<u8>) -> Data {
     Arc::new(Zeroizing::new(bytes))
 }
 

@@ -121,7 +121,7 @@ impl NodeInfo {
     }
 
     /// Returns the template context for expanding the spec of `task` on this node.
-    pub fn context(&self, task: &Task, node_id: &str) -> Context {
+    pub fn template_context(&self, task: &Task, node_id: &str) -> Context {
         let service = task.service_annotations.clone().unwrap_or_default();
         let platform = platform();
         Context {

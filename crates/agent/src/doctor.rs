@@ -170,7 +170,7 @@ impl Doctor {
             findings.add(name, problem, "check the swarmd log on this node");
         }
         for conflict in self.networks.conflicts(&set).await {
-            findings.add(conflict.subject(), conflict.to_string(), conflict.remedy());
+            findings.add(conflict.subject(), conflict.to_string(), conflict.suggested_fix());
         }
         findings.problems.extend(check_status_reports(
             &self.reports.problems(),

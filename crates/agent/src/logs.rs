@@ -158,14 +158,14 @@ fn find_container(task_id: &str, containers: &[ContainerState]) -> Option<Contai
 async fn wait_for_container(
     engine: &Engine,
     task_id: &str,
-    reader: &mpsc::Sender<PublishLogsMessage>,
+    sender: &mpsc::Sender<PublishLogsMessage>,
 ) -> Option<ContainerState> {
     loop {
         if let Some(container) = find_container(task_id, &engine.list()) {
             return Some(container);
         }
         tokio::select! {
-            () = reader.closed() => return None,
+            () = sender.closed() => return None,
             () = sleep(POLL_INTERVAL) => {}
         }
     }

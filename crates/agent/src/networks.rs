@@ -80,9 +80,9 @@ struct Shared {
     reapply: Notify,
     cancel: CancellationToken,
     /// Host resolver configuration, used for names outside the cluster.
-    host_names: HostResolvConf,
+    host_resolv_conf: HostResolvConf,
     /// Host resolver configuration currently applied to the tasks' resolvers.
-    applied_host_names: Mutex<ResolvConf>,
+    applied_resolv_conf: Mutex<ResolvConf>,
     /// DNS settings by task ID.
     dns_settings: Mutex<HashMap<String, DnsSettings>>,
 }
@@ -114,7 +114,7 @@ pub(crate) struct NetworksConfig {
     pub node_id: String,
     pub local: LocalAddresses,
     pub attachments: AttachmentSet,
-    pub host_names: HostResolvConf,
+    pub host_resolv_conf: HostResolvConf,
     pub resolver: Supervisor,
     pub cancel: CancellationToken,
 }
@@ -134,7 +134,7 @@ pub enum NetworksError {
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, local, attachments, host_names, resolver, cancel } =
+        let NetworksConfig { net, node_id, local, attachments, host_resolv_conf, resolver, cancel } =
             config;
         let shared = Shared {
             net,
@@ -152,16 +152,16 @@ impl Networks {
             repairs: Repairs::default(),
             reapply: Notify::new(),
             cancel,
-            applied_host_names: Mutex::new(host_names.current()),
-            host_names,
+            applied_resolv_conf: Mutex::new(host_resolv_conf.current()),
+            host_resolv_conf,
             dns_settings: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
 
     /// Returns the host resolver configuration.
-    pub fn host_names(&self) -> &HostResolvConf {
-        &self.shared.host_names
+    pub fn host_resolv_conf(&self) -> &HostResolvConf {
+        &self.shared.host_resolv_conf
     }
 
     /// Returns the number of DNS queries from tasks, or `None` if the DNS server does not respond.
@@ -323,7 +323,7 @@ impl Networks {
     /// Creates a task's network namespace, restores it after a restart, or updates its attachments. If no attachment
     /// provides external connectivity, the task also receives an address on the default bridge, like a standalone
     /// container.
-    pub async fn sandbox(
+    pub async fn ensure_sandbox(
         &self,
         task_id: &str,
         spec: SandboxSpec,

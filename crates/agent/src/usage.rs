@@ -58,7 +58,7 @@ impl Meter {
         loop {
             let current = self.read().await;
             if let Some(previous) = &previous {
-                self.latest.send_replace(Some(Arc::new(current.since(previous))));
+                self.latest.send_replace(Some(Arc::new(current.usage_since(previous))));
             }
             previous = Some(current);
             let period = *self.period.borrow_and_update();
@@ -95,7 +95,7 @@ struct Reading {
 impl Reading {
     /// Returns the usage since an earlier reading. Tasks that started after that reading are omitted, because they have
     /// no average yet.
-    fn since(&self, previous: &Self) -> UsageReport {
+    fn usage_since(&self, previous: &Self) -> UsageReport {
         let elapsed = self.at.duration_since(previous.at);
         let task = |(id, current): (&String, &Sample)| {
             let prev = previous.tasks.get(id)?;
@@ -151,7 +151,7 @@ mod tests {
         let start = Instant::now();
         let previous = reading(start, 1000, &["a", "ended"]);
         let current = reading(start + Duration::from_secs(2), 4000, &["a", "new"]);
-        let report = current.since(&previous);
+        let report = current.usage_since(&previous);
         let task = TaskUsage {
             task_id: "a".into(),
             nano_cpus: 1_500_000_000,

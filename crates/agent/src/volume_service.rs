@@ -40,7 +40,7 @@ impl Volumes for VolumeService {
         &self,
         request: Request<ListVolumesRequest>,
     ) -> Result<Response<ListVolumesResponse>, Status> {
-        let list = self.engine.volumes().list().await.map_err(status)?;
+        let list = self.engine.volumes().list().await.map_err(to_status)?;
         let mut volumes: Vec<Volume> = list.into_iter().map(to_proto).collect();
         if !self.is_admin(request.extensions().get()) {
             for volume in &mut volumes {
@@ -63,7 +63,9 @@ impl Volumes for VolumeService {
             .volumes()
             .create(&request.name, "local", request.labels, request.options)
             .await;
-        Ok(Response::new(CreateVolumeResponse { volume: Some(to_proto(created.map_err(status)?)) }))
+        Ok(Response::new(CreateVolumeResponse {
+            volume: Some(to_proto(created.map_err(to_status)?)),
+        }))
     }
 
     async fn remove_volume(
@@ -74,7 +76,7 @@ impl Volumes for VolumeService {
         let request = request.into_inner();
         match self.engine.volumes().remove(&request.name).await {
             Err(EngineError::VolumeNotFound(_)) if request.force => {}
-            other => other.map_err(status)?,
+            other => other.map_err(to_status)?,
         }
         Ok(Response::new(RemoveVolumeResponse {}))
     }
@@ -92,7 +94,7 @@ fn to_proto(volume: volume::Volume) -> Volume {
     }
 }
 
-fn status(error: EngineError) -> Status {
+fn to_status(error: EngineError) -> Status {
     let message = swarm_api::sanitize::error_message(&error);
     match error {
         EngineError::VolumeNotFound(_) => Status::not_found(format!("{message} on this node")),

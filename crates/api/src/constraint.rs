@@ -294,9 +294,9 @@ mod tests {
 
     #[test]
     fn conflicting_hostname_does_not_match() {
-        let mut clone = node();
-        clone.status.as_mut().unwrap().hostname_conflict = true;
-        let satisfies = |text: &str| Constraint::parse(text).unwrap().matches(&clone);
+        let mut duplicate = node();
+        duplicate.status.as_mut().unwrap().hostname_conflict = true;
+        let satisfies = |text: &str| Constraint::parse(text).unwrap().matches(&duplicate);
         assert!(!satisfies("node.hostname==edge1") && !satisfies("node.hostname!=edge1"));
         assert!(satisfies("node.hostname!=edge2") && satisfies("node.id==n-1"));
     }

@@ -23,25 +23,27 @@ const UNITS: [(&str, f64); 8] = [
 /// Parses a possibly negative duration and returns it in nanoseconds.
 pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
     let error = || DurationError(text.to_owned());
-    let (sign, mut rest) = match text.strip_prefix('-') {
+    let (sign, mut remaining) = match text.strip_prefix('-') {
         Some(rest) => (-1.0, rest),
         None => (1.0, text.strip_prefix('+').unwrap_or(text)),
     };
-    if rest == "0" {
+    if remaining == "0" {
         return Ok(0);
     }
-    if rest.is_empty() {
+    if remaining.is_empty() {
         return Err(error());
     }
     let mut total = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
-        let number: f64 = rest[..digits].parse().map_err(|_| error())?;
-        rest = &rest[digits..];
-        let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let (_, scale) = UNITS.iter().find(|(unit, _)| *unit == &rest[..end]).ok_or_else(error)?;
+    while !remaining.is_empty() {
+        let digits = remaining.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
+        let number: f64 = remaining[..digits].parse().map_err(|_| error())?;
+        remaining = &remaining[digits..];
+        let end =
+            remaining.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(remaining.len());
+        let (_, scale) =
+            UNITS.iter().find(|(unit, _)| *unit == &remaining[..end]).ok_or_else(error)?;
         total += number * scale;
-        rest = &rest[end..];
+        remaining = &remaining[end..];
     }
     // Go rejects durations that overflow an `i64`; 2^63 is about 9.22e18.
     if total >= 9.2e18 {

@@ -84,20 +84,17 @@ mod tests {
 
     #[test]
     fn encoding_matches_wrapped_message() {
-        let template = TaskSpec { force_update: 7, ..TaskSpec::default() };
-        let task = Task { spec: Some(template.clone().into()), ..Task::default() };
+        let spec = TaskSpec { force_update: 7, ..TaskSpec::default() };
+        let task = Task { spec: Some(spec.clone().into()), ..Task::default() };
         let decoded = Task::decode(&*task.encode_to_vec()).unwrap();
         assert_eq!(decoded, task);
-        assert_eq!(
-            Interned::<TaskSpec>::decode(&*template.encode_to_vec()).unwrap(),
-            template.into()
-        );
+        assert_eq!(Interned::<TaskSpec>::decode(&*spec.encode_to_vec()).unwrap(), spec.into());
     }
 
     #[test]
     fn clones_share_allocation() {
-        let template = Interned::from(TaskSpec::default());
-        assert!(template.ptr_eq(&template.clone()));
-        assert!(!template.ptr_eq(&TaskSpec::default().into()));
+        let spec = Interned::from(TaskSpec::default());
+        assert!(spec.ptr_eq(&spec.clone()));
+        assert!(!spec.ptr_eq(&TaskSpec::default().into()));
     }
 }

@@ -100,8 +100,7 @@ pub fn is_signal(text: &str) -> bool {
     match name.strip_prefix("RTMIN") {
         Some("") => true,
         Some(rest) => {
-            let offset =
-                rest.strip_prefix('+').and_then(|split_digits| split_digits.parse::<u32>().ok());
+            let offset = rest.strip_prefix('+').and_then(|digits| digits.parse::<u32>().ok());
             offset.is_some_and(|offset| offset <= MAX_REALTIME_OFFSET)
         }
         None => SIGNALS.contains(&name),

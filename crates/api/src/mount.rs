@@ -151,22 +151,22 @@ struct Builder {
 }
 
 impl Builder {
-    fn parse_field(&mut self, parse_field: &str) -> Result<(), MountError> {
-        let (key, value) = match parse_field.split_once('=') {
+    fn parse_field(&mut self, field: &str) -> Result<(), MountError> {
+        let (key, value) = match field.split_once('=') {
             Some((key, value)) => (key.to_ascii_lowercase(), Some(value)),
-            None => (parse_field.to_ascii_lowercase(), None),
+            None => (field.to_ascii_lowercase(), None),
         };
         let is_flag = matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy");
         let value = match value {
             Some(value) => value,
             None if is_flag => "true",
-            None => return Err(MountError::NoValue(parse_field.to_owned())),
+            None => return Err(MountError::NoValue(field.to_owned())),
         };
         match key.split_once('-') {
-            Some(("bind", option)) => self.parse_bind_option(option, &key, parse_field, value),
-            Some(("volume", option)) => self.parse_volume_option(option, &key, parse_field, value),
-            Some(("tmpfs", option)) => self.parse_tmpfs_option(option, &key, parse_field, value),
-            _ => self.parse_common_option(&key, parse_field, value),
+            Some(("bind", option)) => self.parse_bind_option(option, &key, field, value),
+            Some(("volume", option)) => self.parse_volume_option(option, &key, field, value),
+            Some(("tmpfs", option)) => self.parse_tmpfs_option(option, &key, field, value),
+            _ => self.parse_common_option(&key, field, value),
         }
     }
 

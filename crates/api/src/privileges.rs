@@ -10,7 +10,7 @@ use crate::{AppArmorOptions, Privileges, SeccompOptions};
 /// Maximum size of a seccomp profile, in bytes. Docker's default profile, including comments, is about a third of this size.
 pub const MAX_SECCOMP_PROFILE: u64 = 64 << 10;
 /// Maximum length of an AppArmor profile name, in bytes.
-const MAX_NAME: usize = 255;
+const MAX_PROFILE_NAME_LEN: usize = 255;
 
 /// Error returned for an invalid security option.
 #[derive(Debug, thiserror::Error)]
@@ -69,8 +69,8 @@ impl Privileges {
         match &self.apparmor {
             Some(options) if options.mode() == AppArmorMode::Profile => {
                 let name = &options.profile;
-                let is_valid =
-                    (1..=MAX_NAME).contains(&name.len()) && !name.contains(char::is_control);
+                let is_valid = (1..=MAX_PROFILE_NAME_LEN).contains(&name.len())
+                    && !name.contains(char::is_control);
                 if is_valid { Ok(()) } else { Err(PrivilegesError::InvalidName(name.clone())) }
             }
             _ => Ok(()),

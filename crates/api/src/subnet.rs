@@ -17,8 +17,8 @@ pub fn derive_ipv6(subnet: Ipv6Net, address: Ipv4Addr) -> Ipv6Addr {
 
 /// Returns the IPv4 address embedded in an IPv6 `address` of `subnet`, if any.
 pub fn embedded_ipv4(subnet: Ipv6Net, address: Ipv6Addr) -> Option<Ipv4Addr> {
-    let rest = address.to_bits().checked_sub(subnet.network().to_bits())?;
-    u32::try_from(rest).ok().map(Ipv4Addr::from_bits)
+    let host_bits = address.to_bits().checked_sub(subnet.network().to_bits())?;
+    u32::try_from(host_bits).ok().map(Ipv4Addr::from_bits)
 }
 
 /// Private address ranges (RFC 1918).

@@ -7,8 +7,8 @@ use prost_types::Timestamp;
 /// Converts nanoseconds since the Unix epoch to a timestamp.
 pub fn from_nanos(nanos: i64) -> Timestamp {
     // The remainder of a division by 10^9 fits in an i32.
-    let rest = nanos.rem_euclid(1_000_000_000) as i32;
-    Timestamp { seconds: nanos.div_euclid(1_000_000_000), nanos: rest }
+    let subsec_nanos = nanos.rem_euclid(1_000_000_000) as i32;
+    Timestamp { seconds: nanos.div_euclid(1_000_000_000), nanos: subsec_nanos }
 }
 
 /// Converts a timestamp to nanoseconds since the Unix epoch.

@@ -64,9 +64,9 @@ pub fn redact_service(service: &mut Service) {
 
 /// Redacts the spec of a task.
 pub fn redact_task(task: &mut Task) {
-    let mut options = task.container().into_iter().flat_map(|container| &container.mounts);
+    let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
     // Tasks share their spec, and mutable access copies it.
-    if options.all(|mount| mount.volume_driver_opts.is_empty()) {
+    if mounts.all(|mount| mount.volume_driver_opts.is_empty()) {
         return;
     }
     let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());

@@ -105,7 +105,7 @@ impl Budgets {
         max: usize,
         max_per_key: usize,
     ) -> ConnectionLimit<K> {
-        ConnectionLimit::new(max, max_per_key).counted(class, self.0.rejections.clone())
+        ConnectionLimit::new(max, max_per_key).with_metrics(class, self.0.rejections.clone())
     }
 
     /// Returns the runtime of a pool.
@@ -157,18 +157,25 @@ impl Account {
         }
         self.check_unread_responses()?;
         let max = self.limits().requests;
-        self.take(|usage| &usage.requests, 1, max, SHARED_REQUESTS).map_err(|scope| {
-            self.exceeded(Resource::Requests, format!("at most {scope} concurrent requests"))
-        })
+        self.try_acquire(|usage| &usage.requests, 1, max, SHARED_REQUESTS).map_err(
+            |effective_max| {
+                self.exceeded(
+                    Resource::Requests,
+                    format!("at most {effective_max} concurrent requests"),
+                )
+            },
+        )
     }
 
     /// Reserves memory that is held for a request, until the result is dropped.
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         let max = self.limits().request_bytes;
-        self.take(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(|scope| {
-            let limit = format!("at most {scope} bytes for requests in progress");
-            self.exceeded(Resource::RequestBytes, limit)
-        })
+        self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(
+            |effective_max| {
+                let limit = format!("at most {effective_max} bytes for requests in progress");
+                self.exceeded(Resource::RequestBytes, limit)
+            },
+        )
     }
 
     /// Counts a part of a response until the caller has read it. Fails only if earlier parts have used up the budget, so a
@@ -190,7 +197,7 @@ impl Account {
     }
 
     /// Adds `amount` to the caller's counter and its tier's. The error is the limit that applies to the caller now.
-    fn take(
+    fn try_acquire(
         &self,
         counter: fn(&Usage) -> &Counter,
         amount: usize,
@@ -213,7 +220,7 @@ impl Account {
 
     /// Creates the error and counts it.
     pub(crate) fn exceeded(&self, resource: Resource, limit: String) -> Exceeded {
-        self.budgets.0.rejections.count(self.caller().tier.name(), resource);
+        self.budgets.0.rejections.record(self.caller().tier.name(), resource);
         Exceeded { caller: self.caller().to_string(), resource, limit }
     }
 

@@ -36,7 +36,7 @@ impl Caller {
     }
 
     /// Creates a caller that is known only by its address.
-    pub fn address(tier: Tier, address: IpAddr) -> Self {
+    pub fn from_address(tier: Tier, address: IpAddr) -> Self {
         Self::new(tier, format!("address {}", origin(address)))
     }
 

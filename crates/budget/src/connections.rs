@@ -54,7 +54,7 @@ impl Activity {
     }
 
     /// Returns the shared busy flag, for servers that update it directly.
-    pub fn busy(&self) -> Arc<AtomicBool> {
+    pub fn busy_flag(&self) -> Arc<AtomicBool> {
         self.is_busy.clone()
     }
 
@@ -89,7 +89,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         }
     }
 
-    pub(crate) fn counted(self, class: &'static str, rejections: Rejections) -> Self {
+    pub(crate) fn with_metrics(self, class: &'static str, rejections: Rejections) -> Self {
         Self { class, rejections, ..self }
     }
 
@@ -103,10 +103,10 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
         let mut active = self.active.lock();
         if active.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
-            self.rejections.count(self.class, Resource::Connections);
+            self.rejections.record(self.class, Resource::Connections);
             active.evict_oldest(&key, Activity::is_idle)?;
         } else if active.count >= self.max {
-            self.rejections.count(self.class, Resource::Connections);
+            self.rejections.record(self.class, Resource::Connections);
             let largest = active.largest_with_idle()?;
             active.evict_oldest(&largest, Activity::is_idle)?;
         }
@@ -123,7 +123,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
             drop(active);
             return self.acquire(key);
         }
-        self.rejections.count(self.class, Resource::Connections);
+        self.rejections.record(self.class, Resource::Connections);
         let by_size = active.by_key.iter();
         let largest = by_size.max_by_key(|(_, all)| (all.len(), Reverse(all.keys().next())));
         let largest = largest?.0.clone();
@@ -133,7 +133,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
 
     /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy, evicts the oldest
     /// connection of the key with the most connections, unless that key would then have fewer than `key`.
-    pub fn acquire_share(&self, key: K) -> Option<Permit<K>> {
+    pub fn acquire_fair(&self, key: K) -> Option<Permit<K>> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
         }
@@ -239,7 +239,7 @@ mod tests {
     fn new_key_gets_fair_share_when_all_busy() {
         let limit = ConnectionLimit::new(6, 3);
         let busy = |key| {
-            let permit = limit.acquire_share(key)?;
+            let permit = limit.acquire_fair(key)?;
             permit.activity.mark_busy();
             Some(permit)
         };
@@ -266,7 +266,7 @@ mod tests {
         let joiner = limit.acquire_unauthenticated("joiner").unwrap();
         let _more = ["a", "b", "a", "b", "a", "b"].map(busy);
         assert!(is_retained(&joiner));
-        assert_eq!(limit.rejections.read(), [("", Resource::Connections, 7)]);
+        assert_eq!(limit.rejections.snapshot(), [("", Resource::Connections, 7)]);
     }
 
     #[test]

@@ -67,12 +67,12 @@ pub fn is_exceeded(status: &Status) -> bool {
 pub struct Rejections(Arc<Mutex<BTreeMap<(&'static str, Resource), u64>>>);
 
 impl Rejections {
-    pub(crate) fn count(&self, class: &'static str, resource: Resource) {
+    pub(crate) fn record(&self, class: &'static str, resource: Resource) {
         *self.0.lock().entry((class, resource)).or_default() += 1;
     }
 
     /// Returns all counters that are not zero.
-    pub fn read(&self) -> Vec<(&'static str, Resource, u64)> {
+    pub fn snapshot(&self) -> Vec<(&'static str, Resource, u64)> {
         self.0.lock().iter().map(|(&(class, resource), &count)| (class, resource, count)).collect()
     }
 }

@@ -64,7 +64,7 @@ async fn request_counts_per_caller_until_response_is_dropped() {
     assert!(respond(&account(&budgets, Tier::ReadOnly, "client ann"), 1).await.is_ok());
     open.pop();
     assert!(respond(&viewer, 1).await.is_ok());
-    assert_eq!(budgets.rejections().read(), [("read-only", Resource::Requests, 1)]);
+    assert_eq!(budgets.rejections().snapshot(), [("read-only", Resource::Requests, 1)]);
 }
 
 #[tokio::test(start_paused = true)]

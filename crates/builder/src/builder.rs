@@ -168,12 +168,12 @@ async fn build_stages(
             for dependency in &planned.dependencies {
                 session.stage(*dependency).await?;
             }
-            let (needs, state, metadata_size) =
+            let (dependencies, state, metadata_size) =
                 (planned.dependencies.clone(), ImageState::default(), 0);
             let stage = Stage {
                 session: session.clone(),
                 index,
-                needs,
+                dependencies,
                 next_step,
                 state,
                 metadata_size,

@@ -22,7 +22,7 @@ pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
         Err(_) => {
             let fields = find_entry(tree, "/etc/passwd", user)?;
             let number = |index: usize| fields.get(index).and_then(|text| text.parse().ok());
-            number(2).zip(number(3)).ok_or_else(|| unknown("user", user))?
+            number(2).zip(number(3)).ok_or_else(|| unknown_name_error("user", user))?
         }
     };
     let gid = match group {
@@ -32,14 +32,14 @@ pub fn resolve(tree: &Tree, text: &str) -> Result<(u32, u32)> {
             Err(_) => {
                 let fields = find_entry(tree, "/etc/group", group)?;
                 let number = fields.get(2).and_then(|text| text.parse().ok());
-                number.ok_or_else(|| unknown("group", group))?
+                number.ok_or_else(|| unknown_name_error("group", group))?
             }
         },
     };
     Ok((uid, gid))
 }
 
-fn unknown(kind: &str, name: &str) -> BuildError {
+fn unknown_name_error(kind: &str, name: &str) -> BuildError {
     BuildError::Rejected(format!("unable to find {kind} {name}: no matching entry in the image"))
 }
 

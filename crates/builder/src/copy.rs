@@ -140,18 +140,18 @@ fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
              and end with a /"
         ));
     }
-    let remote = |source: &Source| matches!(source, Source::Path(path) if is_url(path));
-    let repository =
+    let is_remote = |source: &Source| matches!(source, Source::Path(path) if is_url(path));
+    let is_repository =
         |source: &Source| matches!(source, Source::Path(path) if Repository::is_git_url(path));
-    if copy.checksum.is_some() && copy.sources.iter().any(repository) {
+    if copy.checksum.is_some() && copy.sources.iter().any(is_repository) {
         return reject(
             "checksum is not supported for Git repositories: specify a commit instead".to_owned(),
         );
     }
-    if copy.checksum.is_some() && !(copy.sources.len() == 1 && copy.sources.iter().all(remote)) {
+    if copy.checksum.is_some() && !(copy.sources.len() == 1 && copy.sources.iter().all(is_remote)) {
         return reject("checksum requires a single HTTP(S) source".to_owned());
     }
-    if !is_add && let Some(Source::Path(path)) = copy.sources.iter().find(|s| remote(s)) {
+    if !is_add && let Some(Source::Path(path)) = copy.sources.iter().find(|s| is_remote(s)) {
         return reject(format!("source can't be a URL for COPY: {path}"));
     }
     Ok(())

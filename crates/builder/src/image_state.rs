@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use swarm_dockerfile::{Command, Healthcheck, Instruction};
 use swarm_engine::image::{self, Empty, History, Image, ImageConfig, Layer, Platform};
-use swarm_engine::{DEFAULT_PATH, signal};
+use swarm_engine::{DEFAULT_PATH, parse_signal};
 
 /// Shell used if the image does not specify one.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
@@ -97,8 +97,8 @@ impl ImageState {
     }
 
     /// Resolves a path against the working directory.
-    pub fn resolve_path(&self, resolve_path: &str) -> PathBuf {
-        clean(&Path::new("/").join(&self.config.working_dir).join(resolve_path))
+    pub fn resolve_path(&self, path: &str) -> PathBuf {
+        clean(&Path::new("/").join(&self.config.working_dir).join(path))
     }
 
     /// Applies an instruction that only changes the configuration.
@@ -130,7 +130,7 @@ impl ImageState {
             Instruction::Onbuild(text) => self.config.on_build.push(text),
             Instruction::Shell(args) => self.config.shell = args,
             Instruction::StopSignal(name) => {
-                signal(&name)?;
+                parse_signal(&name)?;
                 self.config.stop_signal = name;
             }
             Instruction::User(name) => self.config.user = name,

@@ -136,17 +136,17 @@ impl Context {
     /// Reads a text file. Returns `None` if it does not exist.
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
         let (tree, path) = (self.tree(), path.to_owned());
-        blocking(move || read(&tree, Path::new(&path))).await
+        blocking(move || read_file(&tree, Path::new(&path))).await
     }
 
     /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
     pub async fn dockerfile(&self, path: &str) -> Result<String> {
         let (tree, path) = (self.tree(), path.to_owned());
         blocking(move || {
-            let Some(text) = read(&tree, Path::new(&path))? else {
+            let Some(text) = read_file(&tree, Path::new(&path))? else {
                 return Err(BuildError::NoDockerfile(path));
             };
-            let mut patterns = read(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
+            let mut patterns = read_file(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
             let ignore = Ignore::parse(&patterns).map_err(BuildError::Rejected)?;
             let original_len = patterns.strip_suffix(&format!("\n{path}\n")).map(str::len);
             if let Some(original_len) =
@@ -175,7 +175,7 @@ pub fn file_name(path: &str) -> &str {
     if path.starts_with(TEMP_DOCKERFILE_PREFIX) { "Dockerfile" } else { path }
 }
 
-fn read(tree: &Tree, path: &Path) -> Result<Option<String>> {
+fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
     let context = || format!("read {}", path.display());
     let walk = tree.walk(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else { return Ok(None) };

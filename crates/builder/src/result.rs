@@ -106,7 +106,7 @@ impl BuildResult {
                 [_] => String::new(),
                 _ => result.platform().to_string().replace('/', "_"),
             };
-            let tree = Tree::new(result.images.unpacked_layers(&result.state.layers).await?);
+            let tree = Tree::new(result.images.unpack_layers(&result.state.layers).await?);
             parts.push((PathBuf::from(dir), tree));
         }
         parts.sort_by(|(a, _), (b, _)| a.cmp(b));

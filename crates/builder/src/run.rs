@@ -162,7 +162,7 @@ impl Stage {
             log: LogLimits { max_size: 0, ..LogLimits::default() },
             ..ContainerSpec::default()
         };
-        let mut layers = self.session.images().unpacked_layers(&self.state.layers).await?;
+        let mut layers = self.session.images().unpack_layers(&self.state.layers).await?;
         layers.reverse();
         let config = &self.state.config;
         // Omit the image's volumes, because data written to them would be missing from the layer.

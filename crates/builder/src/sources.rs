@@ -38,7 +38,7 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
     }
     let context = || format!("find {pattern}");
     let root = tree.root().map_err(BuildError::io(context()))?;
-    let (base, rest) = pattern.split_once("/./").unwrap_or(("", pattern));
+    let (base, relative) = pattern.split_once("/./").unwrap_or(("", pattern));
     let names = |text: &str| -> Vec<String> {
         let clean = crate::image_state::clean(&Path::new("/").join(text));
         let names = clean.iter().skip(1).map(|name| name.to_string_lossy().into_owned());
@@ -46,7 +46,7 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
     };
     let mut matches = Vec::new();
     if let Some(root) = root {
-        let components: Vec<String> = names(base).into_iter().chain(names(rest)).collect();
+        let components: Vec<String> = names(base).into_iter().chain(names(relative)).collect();
         let skipped = names(base).len();
         let mut search = Search { tree, matches: Vec::new(), path_ids: HashMap::new(), skipped };
         search.run(root, &components).map_err(BuildError::io(context()))?;
@@ -81,7 +81,7 @@ impl Search<'_> {
             if visited.len() > MAX_VISITS {
                 return Err(std::io::Error::other("pattern visits too many paths"));
             }
-            let Some((name, rest)) = names.split_first() else {
+            let Some((name, remaining)) = names.split_first() else {
                 self.add_match(node, &path)?;
                 continue;
             };
@@ -97,11 +97,11 @@ impl Search<'_> {
                         stack.push((child, names, path));
                     }
                     true => {}
-                    false => stack.push((child, rest, path)),
+                    false => stack.push((child, remaining, path)),
                 }
             }
             if name == GLOBSTAR {
-                stack.push((node, rest, path));
+                stack.push((node, remaining, path));
             }
         }
         Ok(())

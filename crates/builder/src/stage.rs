@@ -33,7 +33,7 @@ pub(crate) struct Stage {
     /// Index of the stage in the Dockerfile.
     pub index: usize,
     /// Indexes of the stages that this stage references.
-    pub needs: Vec<usize>,
+    pub dependencies: Vec<usize>,
     /// Build-wide number of the next step.
     pub next_step: usize,
     pub state: ImageState,
@@ -72,9 +72,16 @@ impl Stage {
             let planned = session.file.plan_stage(index, &|name| session.global.get(name))?;
             let position = Position { stage: index, step: 0 };
             let progress = ProgressWriter { position, ..self.progress.clone() };
-            let (needs, state) = (planned.dependencies.clone(), ImageState::default());
-            let stage =
-                Stage { session, index, needs, next_step: 1, state, metadata_size: 0, progress };
+            let (dependencies, state) = (planned.dependencies.clone(), ImageState::default());
+            let stage = Stage {
+                session,
+                index,
+                dependencies,
+                next_step: 1,
+                state,
+                metadata_size: 0,
+                progress,
+            };
             stage.build(&planned).await.map(Arc::new)
         })
     }
@@ -208,11 +215,11 @@ impl Stage {
         }
     }
 
-    async fn execute_step(&mut self, execute_step: &Step, escape: char) -> Result<()> {
+    async fn execute_step(&mut self, step: &Step, escape: char) -> Result<()> {
         let lookup = |name: &str| self.state.variable(name);
-        let instruction = execute_step.instruction.clone().expand(escape, &lookup);
+        let instruction = step.instruction.clone().expand(escape, &lookup);
         let instruction = instruction.map_err(BuildError::Rejected)?;
-        let created_by = execute_step.text.clone();
+        let created_by = step.text.clone();
         let is_cached = match instruction {
             Instruction::Add(copy) => self.copy(copy, true, created_by).await?,
             Instruction::Copy(copy) => self.copy(copy, false, created_by).await?,
@@ -305,8 +312,8 @@ impl Stage {
     }
 
     /// Finalizes the cache key of a step that produces a layer.
-    pub fn finish_key(&self, finish_key: CacheKey) -> String {
-        let key = finish_key.with(format!("{:?}", self.session.epoch));
+    pub fn finish_key(&self, key: CacheKey) -> String {
+        let key = key.with(format!("{:?}", self.session.epoch));
         // A stage for the host platform is shared by the builds for all target platforms.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
             platform if is_same_platform(platform, &Platform::host()) => key.finish(),
@@ -362,7 +369,7 @@ impl Stage {
 
     /// Returns the current filesystem of the stage.
     pub async fn tree(&self) -> Result<Tree> {
-        Ok(Tree::new(self.session.images().unpacked_layers(&self.state.layers).await?))
+        Ok(Tree::new(self.session.images().unpack_layers(&self.state.layers).await?))
     }
 
     /// Returns the filesystem of another stage, a named context or an image.
@@ -370,8 +377,10 @@ impl Stage {
         let file = &self.session.file;
         // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and deadlock. Only allow
         // planned dependencies.
-        let later =
-            || file.find_source_stage(name, self.index).filter(|index| self.needs.contains(index));
+        let later = || {
+            file.find_source_stage(name, self.index)
+                .filter(|index| self.dependencies.contains(index))
+        };
         let stage = file.find_stage(name, self.index).or_else(later);
         let layers = match (stage, self.session.named_context(name)) {
             (Some(index), _) => self.dependency(index).await?.layers.clone(),
@@ -379,7 +388,7 @@ impl Stage {
             (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
             (None, _) => self.resolve_image(name, &self.session.platform).await?.layers,
         };
-        Ok(Tree::new(self.session.images().unpacked_layers(&layers).await?))
+        Ok(Tree::new(self.session.images().unpack_layers(&layers).await?))
     }
 }
 

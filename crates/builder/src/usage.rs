@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use swarm_engine::dir_size;
 use swarm_engine::image::CachedStep;
-use swarm_engine::size_of;
 
 use crate::builder::Builder;
 use crate::error::{BuildError, Result, blocking};
@@ -91,12 +91,12 @@ impl Builder {
         records.retain(|usage| !usage.is_shared);
         records.sort_by_key(|usage| std::cmp::Reverse(usage.last_used));
         let mut sum = 0;
-        let old = records.into_iter().filter(|usage| {
+        let excess = records.into_iter().filter(|usage| {
             sum += usage.size;
             sum > max_size
         });
-        let old: BTreeSet<String> = old.map(|usage| usage.id).collect();
-        self.prune(|usage| old.contains(&usage.id)).await
+        let excess: BTreeSet<String> = excess.map(|usage| usage.id).collect();
+        self.prune(|usage| excess.contains(&usage.id)).await
     }
 }
 
@@ -121,7 +121,7 @@ fn cache_mounts(caches: &Path) -> Result<Vec<Usage>> {
             id: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             is_cache_mount: true,
             description,
-            size: size_of(&path.join(CONTENT_DIR)).unwrap_or(0),
+            size: dir_size(&path.join(CONTENT_DIR)).unwrap_or(0),
             is_shared: false,
             created: time(&path),
             last_used: time(&path.join(ID_FILE)),

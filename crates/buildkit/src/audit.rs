@@ -37,7 +37,7 @@ struct ImageNames(Arc<OnceLock<Vec<String>>>);
 pub struct NoEffect;
 
 /// Reports its call on drop, which also covers canceled calls.
-struct Pending {
+struct PendingCall {
     auditor: Auditor,
     action: &'static str,
     object: &'static str,
@@ -46,7 +46,7 @@ struct Pending {
     has_effect: bool,
 }
 
-impl Drop for Pending {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         if !self.has_effect {
             return;
@@ -89,7 +89,7 @@ pub async fn serve(
     };
     let names = ImageNames::default();
     request.extensions_mut().insert(names.clone());
-    let mut pending = Pending { auditor, action, object, names, code: None, has_effect: true };
+    let mut pending = PendingCall { auditor, action, object, names, code: None, has_effect: true };
     let response = routes.oneshot(request).await?;
     pending.code = Some(Status::from_header_map(response.headers()).map_or(Code::Ok, |s| s.code()));
     pending.has_effect = response.extensions().get::<NoEffect>().is_none();

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use crate::error::{BuildkitError, status};
+use crate::error::{BuildkitError, from_rpc_status};
 use crate::export;
 use crate::job::Job;
 use crate::proto::control::control_server::Control;
@@ -108,7 +108,7 @@ impl Control for ControlService {
             Some(Ok(results)) => {
                 export::export(&self.0, &job, &results, &request.exporters).await?
             }
-            Some(Err(error)) => return Err(status(&error)),
+            Some(Err(error)) => return Err(from_rpc_status(&error)),
             None => return Err(BuildkitError::Interrupted.into()),
         };
         // Terminate the job first, so that no step can start after the check.

@@ -92,7 +92,7 @@ pub struct SourceFile {
 
 impl BuildkitError {
     /// Converts the error to a gRPC status, with the source location in `file` if available.
-    pub fn status(&self, file: &SourceFile) -> Status {
+    pub fn to_status(&self, file: &SourceFile) -> Status {
         let code = match self {
             // Clients print `Unknown` errors without a prefix.
             Self::Build(_) | Self::Receive(_) | Self::Output(_) | Self::Read(_) => Code::Unknown,
@@ -113,18 +113,18 @@ impl BuildkitError {
             Any { type_url: SOURCE_TYPE_URL.to_owned(), value }
         });
         let details = detail.into_iter().collect();
-        status(&rpc::Status { code: code.into(), message: self.to_string(), details })
+        from_rpc_status(&rpc::Status { code: code.into(), message: self.to_string(), details })
     }
 }
 
 impl From<BuildkitError> for Status {
     fn from(error: BuildkitError) -> Self {
-        error.status(&SourceFile::default())
+        error.to_status(&SourceFile::default())
     }
 }
 
 /// Converts a `google.rpc.Status` to a gRPC status, preserving its details.
-pub fn status(error: &rpc::Status) -> Status {
+pub fn from_rpc_status(error: &rpc::Status) -> Status {
     let code = match Code::from_i32(error.code) {
         Code::Ok => Code::Unknown,
         code => code,
@@ -140,7 +140,8 @@ mod tests {
     fn status_includes_source_lines() {
         let source = Box::new(BuildError::Command { command: "sh -c x".into(), code: 3 });
         let error = BuildkitError::Build(BuildError::Step { lines: (2, 4), source });
-        let status = error.status(&SourceFile { name: "Dockerfile".into(), text: "FROM a".into() });
+        let status =
+            error.to_status(&SourceFile { name: "Dockerfile".into(), text: "FROM a".into() });
         assert_eq!(
             status.message(),
             "process \"sh -c x\" did not complete successfully: exit code: 3"

@@ -91,7 +91,7 @@ pub async fn export(
             response.extend(export_image(service, job, results, exporter).await?);
             continue;
         }
-        let session = session(service, job).await?;
+        let session = find_session(service, job).await?;
         let task = job.progress.start("exporting to client").await;
         let result = match kind {
             Kind::Archive => send_archive(&session, results, index).await,
@@ -116,7 +116,7 @@ const DIGEST_KEY: &str = "containerimage.digest";
 const CONFIG_DIGEST_KEY: &str = "containerimage.config.digest";
 const NAME_KEY: &str = "image.name";
 
-async fn session(service: &Service, job: &Job) -> Result<Arc<Session>> {
+async fn find_session(service: &Service, job: &Job) -> Result<Arc<Session>> {
     let session = service.sessions.find(&job.session).await;
     session.ok_or_else(|| BuildkitError::NotFound("client session".into()))
 }
@@ -162,7 +162,7 @@ async fn export_image(
 
 /// Pushes an image with the client's credentials and returns its digest in the registry.
 async fn push(service: &Service, job: &Job, name: &Reference) -> Result<String> {
-    let session = session(service, job).await?;
+    let session = find_session(service, job).await?;
     let auth = session.registry_auth(&name.registry).await;
     let name = name.familiar();
     let task = job.progress.start(&format!("pushing {name}")).await;

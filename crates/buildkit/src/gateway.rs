@@ -70,7 +70,7 @@ impl GatewayService {
             results = solve.run() => results,
             () = job.cancel.cancelled() => Err(BuildkitError::Interrupted),
         };
-        let results = results.map_err(|error| error.status(&solve.file))?;
+        let results = results.map_err(|error| error.to_status(&solve.file))?;
         Ok(SolveResponse { result: Some(to_outcome(job, results)?), ..SolveResponse::default() })
     }
 }

@@ -55,14 +55,8 @@ pub struct Buildkit(Arc<Service>);
 impl Buildkit {
     /// Creates a server that builds with `builder`. `on_tag` is called with the ID and repository name of each tagged image.
     pub fn new(builder: Builder, on_tag: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
-        let (sessions, jobs, dirs) = Default::default();
-        Self(Arc::new(Service {
-            builder,
-            on_tag: Box::new(on_tag),
-            sessions,
-            jobs,
-            context_cache: dirs,
-        }))
+        let (sessions, jobs, context_cache) = Default::default();
+        Self(Arc::new(Service { builder, on_tag: Box::new(on_tag), sessions, jobs, context_cache }))
     }
 
     /// Returns the gRPC routes.

@@ -69,13 +69,13 @@ impl Solve<'_> {
         let mut platforms = std::mem::take(&mut self.options.platforms);
         if platforms.len() <= 1 {
             request.platform = platforms.pop();
-            request.contexts = contexts(&named, request.platform.as_ref());
+            request.contexts = contexts_for_platform(&named, request.platform.as_ref());
             return Ok(vec![self.build(request, &file, context, session, None).await?]);
         }
         let mut results = Vec::new();
         // Build sequentially, so that later platforms reuse cached steps.
         for platform in platforms {
-            let contexts = contexts(&named, Some(&platform));
+            let contexts = contexts_for_platform(&named, Some(&platform));
             let request =
                 BuildRequest { platform: Some(platform.clone()), contexts, ..request.clone() };
             let (context, session) = (context.clone(), session.clone());
@@ -144,7 +144,7 @@ impl Solve<'_> {
             return Ok(Vec::new());
         }
         match ignore_file {
-            Some(text) => Ok(patterns(&text)),
+            Some(text) => Ok(parse_ignore_patterns(&text)),
             None => {
                 let task = self.job.progress.start("[internal] load .dockerignore").await;
                 task.finish(self.load_excludes(CONTEXT).await).await
@@ -155,7 +155,11 @@ impl Solve<'_> {
     /// Returns the patterns in a client directory's `.dockerignore`.
     async fn load_excludes(&self, dir: &str) -> Result<Vec<String>> {
         let files = self.fetch_files(dir, vec![DOCKERIGNORE.to_owned()]).await?;
-        Ok(files.read_text(DOCKERIGNORE).await?.map(|text| patterns(&text)).unwrap_or_default())
+        Ok(files
+            .read_text(DOCKERIGNORE)
+            .await?
+            .map(|text| parse_ignore_patterns(&text))
+            .unwrap_or_default())
     }
 
     /// Fetches specific files from a client directory.
@@ -187,9 +191,9 @@ impl Solve<'_> {
     }
 
     /// Fetches a remote or piped context.
-    async fn fetch_remote(&self, session: &Session, fetch_remote: &Remote) -> Result<Context> {
+    async fn fetch_remote(&self, session: &Session, remote: &Remote) -> Result<Context> {
         let task = self.job.progress.start("[internal] load remote build context").await;
-        let context = match fetch_remote {
+        let context = match remote {
             Remote::Piped(id) => self.fetch_piped(session, id).await,
             Remote::Url(address) => {
                 Context::from_url(self.service.builder.images(), address).await.map_err(Into::into)
@@ -247,7 +251,7 @@ impl Solve<'_> {
 }
 
 /// Returns the named contexts for a platform. Platform-specific entries take precedence.
-fn contexts(
+fn contexts_for_platform(
     named: &[(ContextName, NamedContext)],
     platform: Option<&Platform>,
 ) -> BTreeMap<String, NamedContext> {
@@ -261,7 +265,7 @@ fn contexts(
 }
 
 /// Normalizes `.dockerignore` lines into patterns for the client, which applies them.
-fn patterns(text: &str) -> Vec<String> {
+fn parse_ignore_patterns(text: &str) -> Vec<String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
     let pattern = |line: &str| {
@@ -279,6 +283,6 @@ mod tests {
     #[test]
     fn normalizes_ignore_patterns() {
         let text = "\u{feff}# none\n\n /a/b/ \n!./c//*.md\n!\n.\n";
-        assert_eq!(patterns(text), ["a/b", "!c/*.md"]);
+        assert_eq!(parse_ignore_patterns(text), ["a/b", "!c/*.md"]);
     }
 }

@@ -24,7 +24,7 @@ impl<'a> Steps<'a> {
         let platform = platform.map(|platform| format!("{platform} ")).unwrap_or_default();
         let stages = file.stages.iter().enumerate();
         let names = stages
-            .flat_map(|(index, stage)| names(index, stage, is_single_stage, &platform))
+            .flat_map(|(index, stage)| step_names(index, stage, is_single_stage, &platform))
             .collect();
         Self { progress, names, open: BTreeMap::new() }
     }
@@ -72,7 +72,7 @@ impl<'a> Steps<'a> {
 }
 
 /// Returns step names such as `[build 2/5] RUN make`.
-fn names(
+fn step_names(
     index: usize,
     stage: &Stage,
     is_single_stage: bool,

@@ -10,19 +10,19 @@ use crate::proto::control::{PruneRequest, UsageRecord};
 use crate::service::Service;
 
 /// Nanoseconds per second. Clients specify durations in nanoseconds.
-const NANOS: i64 = 1_000_000_000;
+const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 /// Lists the cache records that match `filters`.
 pub async fn list(service: &Service, filters: &[String]) -> Result<Vec<UsageRecord>> {
     let ids = id_prefixes(filters)?;
     let records = service.builder.usage().await?;
-    Ok(records.into_iter().filter(|usage| matches_ids(usage, &ids)).map(record).collect())
+    Ok(records.into_iter().filter(|usage| matches_ids(usage, &ids)).map(to_record).collect())
 }
 
 /// Prunes the build cache and returns the removed records.
 pub async fn prune(service: &Service, request: &PruneRequest) -> Result<Vec<UsageRecord>> {
     let ids = id_prefixes(&request.filter)?;
-    let age = u64::try_from(request.keep_duration / NANOS).unwrap_or(0);
+    let age = u64::try_from(request.keep_duration / NANOS_PER_SEC).unwrap_or(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
     let should_prune = |usage: &Usage| {
         (request.all || !usage.is_shared)
@@ -36,7 +36,7 @@ pub async fn prune(service: &Service, request: &PruneRequest) -> Result<Vec<Usag
         Ok(max_size) if max_size > 0 => service.builder.trim(max_size).await?,
         _ => service.builder.prune(should_prune).await?,
     };
-    Ok(before.into_iter().filter(|usage| removed.contains(&usage.id)).map(record).collect())
+    Ok(before.into_iter().filter(|usage| removed.contains(&usage.id)).map(to_record).collect())
 }
 
 /// Returns the ID prefixes specified by `filters`.
@@ -52,7 +52,7 @@ fn matches_ids(usage: &Usage, ids: &[String]) -> bool {
     ids.is_empty() || ids.iter().any(|id| usage.id.starts_with(id))
 }
 
-fn record(usage: Usage) -> UsageRecord {
+fn to_record(usage: Usage) -> UsageRecord {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let time = |seconds| Some(Timestamp { seconds: number(seconds), nanos: 0 });
     UsageRecord {

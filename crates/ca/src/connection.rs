@@ -59,14 +59,14 @@ impl Connected for Connection {
 }
 
 macro_rules! delegate_io {
-    ($type:ident, $field:tt $(, $ended:ident)?) => {
+    ($type:ident, $field:tt $(, $poll_aborted:ident)?) => {
         impl AsyncRead for $type {
             fn poll_read(
                 mut self: Pin<&mut Self>,
                 cx: &mut Context<'_>,
                 buf: &mut ReadBuf<'_>,
             ) -> Poll<io::Result<()>> {
-                $(if let Some(error) = self.$ended(cx) {
+                $(if let Some(error) = self.$poll_aborted(cx) {
                     return Poll::Ready(Err(error));
                 })?
                 Pin::new(&mut self.$field).poll_read(cx, buf)
@@ -79,7 +79,7 @@ macro_rules! delegate_io {
                 cx: &mut Context<'_>,
                 buf: &[u8],
             ) -> Poll<io::Result<usize>> {
-                $(if let Some(error) = self.$ended(cx) {
+                $(if let Some(error) = self.$poll_aborted(cx) {
                     return Poll::Ready(Err(error));
                 })?
                 Pin::new(&mut self.$field).poll_write(cx, buf)

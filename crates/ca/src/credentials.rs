@@ -125,8 +125,8 @@ impl Credentials {
 
 /// Creates a verifier for members of the identity's cluster, using its root CAs and clock offset.
 fn verifier(identity: &Identity) -> Arc<Verifier> {
-    let times = TimeCheck::Corrected(identity.clock_offset());
-    Arc::new(Verifier::new(identity.trust(), times, Some(&identity.cluster_id)))
+    let time_check = TimeCheck::Corrected(identity.clock_offset());
+    Arc::new(Verifier::new(identity.trust(), time_check, Some(&identity.cluster_id)))
 }
 
 /// Builds a client configuration without a certificate that verifies servers with `verifier`.

@@ -26,8 +26,8 @@ fn base36(bytes: &[u8]) -> String {
     let mut digits = vec![b'0'; LENGTH];
     for digit in digits.iter_mut().rev() {
         // Long division of the number by 36; the remainder is the next digit.
-        let remainder = number.iter_mut().fold(0u32, |rest, byte| {
-            let value = rest * 256 + u32::from(*byte);
+        let remainder = number.iter_mut().fold(0u32, |carry, byte| {
+            let value = carry * 256 + u32::from(*byte);
             // The quotient fits in a byte because `rest` is less than 36.
             *byte = (value / 36) as u8;
             value % 36

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use crate::caller::Subject;
 use crate::root::BACKDATE;
-use crate::trust::{MAX_SKEW, TrustStore, offset, parse_chain};
+use crate::trust::{MAX_SKEW, TrustStore, clock_offset_secs, parse_chain};
 use crate::{CaError, WrapKey};
 
 const CERTIFICATE: &str = "node certificate";
@@ -145,7 +145,7 @@ impl Identity {
 
     /// Returns how many seconds the local clock was ahead of the managers' clock when the certificate was received.
     pub(crate) fn clock_offset(&self) -> i64 {
-        offset(self.received_at, self.issued_at())
+        clock_offset_secs(self.received_at, self.issued_at())
     }
 
     /// Returns the TLS information that the node reports to the managers.

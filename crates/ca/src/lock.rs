@@ -26,7 +26,7 @@ pub struct ParseKeyError {
     prefix: &'static str,
 }
 
-fn random() -> Result<[u8; KEY_LEN], CaError> {
+fn random_bytes() -> Result<[u8; KEY_LEN], CaError> {
     let mut key = [0; KEY_LEN];
     let failed =
         |_| CaError::malformed("key", "failed to read from the system random number generator");
@@ -43,7 +43,7 @@ macro_rules! text_key {
         impl $name {
             /// Generates a random key.
             pub fn generate() -> Result<Self, CaError> {
-                random().map(Self::new)
+                random_bytes().map(Self::new)
             }
 
             /// Creates a key from raw bytes.
@@ -72,10 +72,10 @@ macro_rules! text_key {
             type Err = ParseKeyError;
 
             fn from_str(text: &str) -> Result<Self, ParseKeyError> {
-                let wrong = || ParseKeyError { prefix: $prefix };
-                let rest = text.trim().strip_prefix($prefix).ok_or_else(wrong)?;
-                let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(rest).map_err(|_| wrong())?);
-                Self::from_slice(&bytes).ok_or_else(wrong)
+                let invalid = || ParseKeyError { prefix: $prefix };
+                let rest = text.trim().strip_prefix($prefix).ok_or_else(invalid)?;
+                let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(rest).map_err(|_| invalid())?);
+                Self::from_slice(&bytes).ok_or_else(invalid)
             }
         }
 
@@ -127,7 +127,7 @@ impl From<&UnlockKey> for WrapKey {
 impl WrapKey {
     /// Generates a random key.
     pub fn generate() -> Result<Self, CaError> {
-        Ok(Self(Zeroizing::new(random()?)))
+        Ok(Self(Zeroizing::new(random_bytes()?)))
     }
 
     /// Creates a key from a slice. Returns `None` if the length is wrong.
@@ -143,7 +143,7 @@ impl WrapKey {
     /// Encrypts `plaintext`. `context` identifies the kind of secret and must match when decrypting.
     pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
         let failed = |_| CaError::malformed("secret", "encryption failed");
-        let salt = random()?;
+        let salt = random_bytes()?;
         let key = self.derive(&salt).map_err(|_| failed(WrongKey))?;
         let mut body = plaintext.to_vec();
         key.seal_in_place_append_tag(nonce(), Aad::from(context.as_bytes()), &mut body)

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
     use crate::{Root, new_csr};
 
-    fn expired(root: &Root, cluster: &str) -> Identity {
+    fn expired_identity(root: &Root, cluster: &str) -> Identity {
         let issued_at = SystemTime::now() - Duration::from_secs(100 * 24 * 3600);
         let (key, csr) = new_csr().unwrap();
         let hour = Duration::from_secs(3600);
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn proof_binds_key_request_cluster_and_root() {
         let root = Root::generate("c1", SystemTime::now()).unwrap();
-        let identity = expired(&root, "c1");
+        let identity = expired_identity(&root, "c1");
         let (_, csr) = new_csr().unwrap();
         let proof = prove(&identity, &csr).unwrap();
         let pem = root.certificate_pem();
@@ -116,7 +116,7 @@ mod tests {
             check(&csr, &proof, foreign.certificate_pem(), "c1").is_err(),
             "untrusted root CA should fail"
         );
-        let forged = prove(&expired(&root, "c1"), &csr).unwrap();
+        let forged = prove(&expired_identity(&root, "c1"), &csr).unwrap();
         assert!(
             check(&csr, &forged, pem, "c1").is_err(),
             "proof signed with another key should fail"

@@ -66,8 +66,8 @@ impl TrustStore {
     /// Verifies `chain` (leaf first) against the trusted root CAs, ignoring validity dates.
     pub fn verify_ignoring_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         let empty = Error::InvalidCertificate(CertificateError::BadEncoding);
-        let (leaf, rest) = chain.split_first().ok_or(empty)?;
-        self.verify_chain(&self.all, leaf, rest, last_valid_time(leaf)?)
+        let (leaf, intermediates) = chain.split_first().ok_or(empty)?;
+        self.verify_chain(&self.all, leaf, intermediates, last_valid_time(leaf)?)
     }
 
     fn verify_chain(
@@ -289,7 +289,7 @@ pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaE
 }
 
 /// Returns how many seconds `local` is ahead of `remote`, clamped to [`MAX_SKEW`] in both directions.
-pub(crate) fn offset(local: SystemTime, remote: SystemTime) -> i64 {
+pub(crate) fn clock_offset_secs(local: SystemTime, remote: SystemTime) -> i64 {
     let seconds = |time: SystemTime| {
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_secs()).unwrap_or(i64::MAX)

@@ -78,7 +78,7 @@ impl<'a> Parser<'a> {
             return Ok(Some((key, None)));
         }
         self.take(1);
-        let value = match self.value(start_line)? {
+        let value = match self.read_value(start_line)? {
             RawValue::Literal(text) => text.to_owned(),
             RawValue::Plain(text) => self.expand(text, Escapes::Disabled, variables, start_line)?,
             RawValue::Quoted(text) => self.expand(text, Escapes::Enabled, variables, start_line)?,
@@ -102,7 +102,7 @@ impl<'a> Parser<'a> {
             let (replacement, length) = match (escapes, rest.strip_prefix('\\')) {
                 (Escapes::Enabled, Some(after)) => unescape(after),
                 (Escapes::Disabled, Some(_)) => ("\\".to_owned(), 1),
-                (_, None) => self.placeholder(rest, variables, start_line)?,
+                (_, None) => self.expand_placeholder(rest, variables, start_line)?,
             };
             out.push_str(&replacement);
             if out.len() > self.remaining {
@@ -118,7 +118,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Expands the placeholder at the start of `text`. Returns the value and the placeholder length.
-    fn placeholder(
+    fn expand_placeholder(
         &mut self,
         text: &str,
         variables: &BTreeMap<String, String>,
@@ -128,7 +128,7 @@ impl<'a> Parser<'a> {
             return Ok(("$".into(), 2));
         }
         let Some(length) = interpolate::braced_length(text) else {
-            return Ok(self.unbraced(text, variables, start_line));
+            return Ok(self.expand_unbraced(text, variables, start_line));
         };
         let raw = &text[..length];
         match interpolate::interpolate(raw, variables) {
@@ -153,7 +153,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Expands a placeholder without braces. Warnings omit the name because it may be part of a password.
-    fn unbraced(
+    fn expand_unbraced(
         &mut self,
         text: &str,
         variables: &BTreeMap<String, String>,
@@ -190,12 +190,12 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
+    fn read_value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
         let indent = self.text.len() - self.text.trim_start_matches([' ', '\t']).len();
         self.take(indent);
         let text = match self.text.chars().next() {
-            Some('\'') => RawValue::Literal(self.quoted('\'', start_line)?),
-            Some('"') => RawValue::Quoted(self.quoted('"', start_line)?),
+            Some('\'') => RawValue::Literal(self.read_quoted('\'', start_line)?),
+            Some('"') => RawValue::Quoted(self.read_quoted('"', start_line)?),
             _ => return Ok(RawValue::Plain(self.rest_of_line())),
         };
         let rest = self.rest_of_line();
@@ -207,7 +207,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads a quoted string, which may span multiple lines.
-    fn quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
+    fn read_quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
         self.take(1);
         let mut escaped = false;
         for (index, c) in self.text.char_indices() {

@@ -76,14 +76,14 @@ impl LoadContext {
         let mut variables = BTreeMap::new();
         match read_text(&base.join(".env")) {
             Ok(text) => {
-                let position_of = |line| line_position(&env_path.display().to_string(), line);
+                let position_at = |line| line_position(&env_path.display().to_string(), line);
                 let file = dotenv::parse(&text, env).map_err(|error| Diagnostic {
-                    position: Some(position_of(error.line)),
+                    position: Some(position_at(error.line)),
                     path: String::new(),
                     message: error.message,
                 })?;
                 for (line, warning) in file.warnings {
-                    report.warn(&position_of(line), "", warning);
+                    report.warn(&position_at(line), "", warning);
                 }
                 variables.extend(
                     file.entries.into_iter().filter_map(|(key, value)| Some((key, value?))),

@@ -59,7 +59,7 @@ pub fn interpolate(
 /// Returns the length of the `${…}` placeholder at the start of `text`.
 pub(crate) fn braced_length(text: &str) -> Option<usize> {
     let inside = text.strip_prefix("${")?;
-    closing_brace(inside).ok()?.map(|end| end + 3)
+    find_closing_brace(inside).ok()?.map(|end| end + 3)
 }
 
 struct Interpolator<'a> {
@@ -79,7 +79,8 @@ impl Interpolator<'_> {
                 text.push('$');
                 rest = escaped;
             } else if let Some(inside) = after.strip_prefix('{') {
-                let end = closing_brace(inside).map_err(|TooDeep| invalid_template(placeholder))?;
+                let end =
+                    find_closing_brace(inside).map_err(|TooDeep| invalid_template(placeholder))?;
                 let end = end
                     .or_else(|| inside.find('}'))
                     .ok_or_else(|| invalid_template(placeholder))?;
@@ -213,7 +214,7 @@ struct TooDeep;
 
 /// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth limit prevents
 /// quadratic scanning of input that contains many unclosed placeholders.
-fn closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
+fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
     let mut open = 0_usize;
     let mut bytes = text.bytes().enumerate().peekable();
     while let Some((index, byte)) = bytes.next() {

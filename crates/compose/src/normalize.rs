@@ -44,14 +44,14 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["dns_search"], scalar_to_list),
     (&["tmpfs"], scalar_to_list),
     (&["label_file"], scalar_to_list),
-    (&["env_file"], env_files),
+    (&["env_file"], env_files_to_list),
     (&["command"], split_command),
     (&["entrypoint"], split_command),
-    (&["healthcheck", "test"], shell_test),
+    (&["healthcheck", "test"], test_to_list),
     (&["ports"], port::normalize),
     (&["volumes"], mount::normalize),
-    (&["secrets"], references),
-    (&["configs"], references),
+    (&["secrets"], references_to_maps),
+    (&["configs"], references_to_maps),
 ];
 
 /// Normalizes one file in place.
@@ -165,7 +165,7 @@ fn scalar_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Valu
 }
 
 /// `a` and `[a]` become `[{path: a}]`.
-fn env_files(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+fn env_files_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
     let items = match &view.node.value {
         Value::Scalar(_) => vec![view.clone()],
         Value::List(_) => view.items()?,
@@ -175,7 +175,10 @@ fn env_files(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, D
 }
 
 /// `[a]` becomes `[{source: a}]`.
-fn references(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+fn references_to_maps(
+    view: &View<'_>,
+    _: &mut Normalizer<'_>,
+) -> Result<Option<Value>, Diagnostic> {
     let Value::List(_) = view.node.value else { return Ok(None) };
     let items = view.items()?;
     Ok(Some(Value::List(items.iter().map(|item| wrap_in_map(item.node, "source")).collect())))
@@ -214,7 +217,7 @@ fn split_command(
 }
 
 /// Converts a health check string to a `CMD-SHELL` list.
-fn shell_test(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+fn test_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
     let position = &view.node.position;
     Ok(view.node.scalar().map(|text| {
         Value::List(vec![Node::text("CMD-SHELL", position), Node::text(text, position)])

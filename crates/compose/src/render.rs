@@ -58,7 +58,7 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                 if index > 0 || !out.ends_with("- ") {
                     out.extend(std::iter::repeat_n(' ', indent));
                 }
-                let key = scalar(&Scalar { text: entry.key.clone(), quoted: true });
+                let key = format_scalar(&Scalar { text: entry.key.clone(), quoted: true });
                 if key.len() > MAX_IMPLICIT_KEY_LENGTH {
                     out.push_str(&format!("? {key}\n{}", " ".repeat(indent)));
                 } else {
@@ -66,8 +66,8 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                 }
                 out.push(':');
                 // The order of a service's networks determines DNS lookup priority.
-                let is_attachments = indent == SERVICE_INDENT && entry.key == "networks";
-                let order = if is_attachments { KeyOrder::Original } else { KeyOrder::Sorted };
+                let is_service_networks = indent == SERVICE_INDENT && entry.key == "networks";
+                let order = if is_service_networks { KeyOrder::Original } else { KeyOrder::Sorted };
                 write_value(&entry.node, indent + 2, order, out);
             }
         }
@@ -112,14 +112,14 @@ fn is_leaf(node: &Node) -> bool {
 fn write_leaf(node: &Node, out: &mut String) {
     match &node.value {
         Value::Null => out.push_str("null"),
-        Value::Scalar(text) => out.push_str(&scalar(text)),
+        Value::Scalar(text) => out.push_str(&format_scalar(text)),
         Value::List(_) => out.push_str("[]"),
         Value::Map(_) => out.push_str("{}"),
     }
     out.push('\n');
 }
 
-fn scalar(scalar: &Scalar) -> String {
+fn format_scalar(scalar: &Scalar) -> String {
     let text = &scalar.text;
     if !scalar.quoted && text.parse::<f64>().is_ok() {
         return text.clone();

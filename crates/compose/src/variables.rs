@@ -50,7 +50,7 @@ impl TreeInterpolator<'_> {
                 let result = interpolate(&scalar.text, self.env);
                 self.remaining = result
                     .as_ref()
-                    .map_or(Some(remaining), |f| remaining.checked_sub(f.text.len()));
+                    .map_or(Some(remaining), |output| remaining.checked_sub(output.text.len()));
                 let result = result.map_err(|error| error.to_string());
                 match result.and_then(|result| {
                     self.remaining.map(|_| result).ok_or_else(size_limit_message)

@@ -66,13 +66,13 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
 }
 
 impl ShortVolume {
-    fn apply_option(&mut self, apply_option: &str) {
-        match apply_option {
+    fn apply_option(&mut self, option: &str) {
+        match option {
             "ro" => self.read_only = true,
             "rw" => self.read_only = false,
             "nocopy" => self.nocopy = true,
             "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
-                self.propagation = Some(apply_option.to_owned());
+                self.propagation = Some(option.to_owned());
             }
             other => self.unknown.push(other.to_owned()),
         }

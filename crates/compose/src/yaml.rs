@@ -70,7 +70,7 @@ struct Builder {
     open: Vec<OpenCollection>,
     anchors: HashMap<usize, ParsedNode>,
     root: Option<Node>,
-    values: usize,
+    value_count: usize,
     weight: usize,
 }
 
@@ -82,8 +82,8 @@ impl Builder {
     fn handle_event(&mut self, event: Event<'_>, span: &Span) -> Result<(), Diagnostic> {
         let position = self.position_at(span.start.line(), span.start.col());
         let is_start = matches!(event, Event::SequenceStart { .. } | Event::MappingStart { .. });
-        self.values += usize::from(is_start || matches!(event, Event::Scalar { .. }));
-        if self.values > MAX_VALUES {
+        self.value_count += usize::from(is_start || matches!(event, Event::Scalar { .. }));
+        if self.value_count > MAX_VALUES {
             return Err(syntax_error(
                 &position,
                 format!("too many values: more than {MAX_VALUES} values in one file"),

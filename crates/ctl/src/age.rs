@@ -17,19 +17,19 @@ pub fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
 /// Parses an RFC 3339 timestamp, a Unix timestamp in seconds, or a duration before `now`.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
     if let Ok(before) = swarm_api::duration::parse(text) {
-        let then = now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH);
-        return Ok(swarm_api::time::timestamp(then));
+        let time = now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH);
+        return Ok(swarm_api::time::timestamp(time));
     }
     if let Ok(seconds) = text.parse::<i64>() {
         return Ok(Timestamp { seconds, nanos: 0 });
     }
-    let at: jiff::Timestamp = text.parse().ok().with_context(|| {
+    let time: jiff::Timestamp = text.parse().ok().with_context(|| {
         format!(
             "invalid time \"{text}\": expected an RFC 3339 timestamp (2026-01-02T15:04:05Z) or \
              a duration (10m)"
         )
     })?;
-    Ok(Timestamp { seconds: at.as_second(), nanos: at.subsec_nanosecond() })
+    Ok(Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() })
 }
 
 /// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine decimals. Returns an

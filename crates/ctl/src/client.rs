@@ -40,7 +40,7 @@ impl Deref for Client {
     }
 }
 
-async fn probe(path: &Path, host: &str) -> Result<()> {
+async fn probe_socket(path: &Path, host: &str) -> Result<()> {
     match UnixStream::connect(path).await {
         Ok(_) => Ok(()),
         // The daemon has just exited; the call will wait for it to restart.
@@ -72,7 +72,7 @@ impl Client {
         let host = resolved.describe();
         let daemon = match resolved.endpoints.as_slice() {
             [Endpoint::Unix(path)] => {
-                probe(path, &host).await?;
+                probe_socket(path, &host).await?;
                 swarm_client::Client::new(path.clone())
             }
             _ => connection::open(resolved).await?,
@@ -128,7 +128,7 @@ impl Client {
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
             CallError::NotManager(info) => anyhow!(not_manager_message(&info)),
-            CallError::NoLeader(status) => no_quorum(&status),
+            CallError::NoLeader(status) => no_leader_error(&status),
             CallError::ConnectionLost => {
                 anyhow!("lost connection to swarmd at {}: is the daemon still running?", self.host)
             }
@@ -160,7 +160,7 @@ fn format_cause(status: &Status) -> String {
     if cause.is_empty() { cause } else { format!(" ({cause})") }
 }
 
-fn no_quorum(status: &Status) -> Error {
+fn no_leader_error(status: &Status) -> Error {
     let cause = format_cause(status);
     anyhow!(
         "the cluster has no leader{cause}: a majority of managers must be running and able to \
@@ -239,12 +239,12 @@ mod tests {
         let no_leader = |cause: &str| {
             ErrorReason::NoLeader.status(Code::Unavailable, format!("none: {cause}"), cause)
         };
-        let message = no_quorum(&no_leader("m2 is unreachable")).to_string();
+        let message = no_leader_error(&no_leader("m2 is unreachable")).to_string();
         assert!(
             message.starts_with("the cluster has no leader (m2 is unreachable): "),
             "{message}"
         );
-        let message = no_quorum(&no_leader("")).to_string();
+        let message = no_leader_error(&no_leader("")).to_string();
         assert!(message.starts_with("the cluster has no leader: "), "{message}");
     }
 

@@ -106,15 +106,15 @@ impl Endpoints {
         match endpoint {
             Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
             Endpoint::Tcp { host, port } => {
-                let missing = "tcp:// requires client certificates: import a context or set \
+                let message = "tcp:// requires client certificates: import a context or set \
                      SWARM_CERT_PATH to the certificate directory";
-                let files = self.files.as_ref().ok_or_else(|| io::Error::other(missing))?;
-                let connected = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
+                let files = self.files.as_ref().ok_or_else(|| io::Error::other(message))?;
+                let result = timeout(CONNECT_TIMEOUT, files.connect(host, *port))
                     .await
                     .map_err(timed_out)?;
                 let add_context =
                     |e: io::Error| io::Error::new(e.kind(), format!("{endpoint}: {e}"));
-                Ok(Box::new(connected.map_err(add_context)?))
+                Ok(Box::new(result.map_err(add_context)?))
             }
             Endpoint::Ssh { login, port, socket } => {
                 timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket)).await.map_err(timed_out)?
@@ -137,9 +137,9 @@ async fn connect_ssh(
         ssh.args(["-p", &port.to_string()]);
     }
     ssh.args(["--", login, &format!("swarmctl --host {host} system dial-stdio")]);
-    let spawned = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let result = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut ssh =
-        spawned.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;
+        result.map_err(|e| io::Error::new(e.kind(), format!("failed to run ssh: {e}")))?;
     let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
         return Err(io::Error::other("failed to open stdin and stdout of ssh"));
     };

@@ -71,12 +71,12 @@ pub fn terminated() -> Error {
 
 /// Returns whether the daemon reported that the object does not exist.
 pub fn is_not_found(error: &Error) -> bool {
-    error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::NotFound)
+    error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::NotFound)
 }
 
 /// Returns whether the daemon reported that the object is in use, for example by a service.
 pub fn is_in_use(error: &Error) -> bool {
-    error.downcast_ref::<DaemonError>().is_some_and(|r| r.code == Code::FailedPrecondition)
+    error.downcast_ref::<DaemonError>().is_some_and(|error| error.code == Code::FailedPrecondition)
 }
 
 /// Returns whether an update failed because the object was modified concurrently.

@@ -37,8 +37,8 @@ impl FilterKeys {
         };
         let (key, value) = (key.trim().to_lowercase(), value.trim().to_owned());
         let Some((_, values)) = self.0.iter().find(|(name, _)| *name == key) else {
-            let name: Vec<&str> = self.0.iter().map(|(name, _)| *name).collect();
-            return Err(format!("invalid filter '{key}': expected one of {}", name.join(", ")));
+            let names: Vec<&str> = self.0.iter().map(|(names, _)| *names).collect();
+            return Err(format!("invalid filter '{key}': expected one of {}", names.join(", ")));
         };
         if !values.is_empty() && !values.contains(&value.as_str()) {
             let values = values.join(", ");
@@ -111,7 +111,7 @@ impl FilterSet {
                 None => (filter.as_str(), None),
             };
             let actual = labels.and_then(|l| l.get(name));
-            actual.is_some_and(|f| value.is_none_or(|v| v == f))
+            actual.is_some_and(|actual| value.is_none_or(|v| v == actual))
         })
     }
 

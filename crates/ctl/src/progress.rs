@@ -106,7 +106,7 @@ type TaskSummary = (String, TaskState, String);
 /// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts the wait but does not
 /// cancel the operation.
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
-    let first = targets.first().map(|g| g.service_id.clone()).unwrap_or_default();
+    let first = targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
     let result = tokio::select! {
         result = track(client, targets, options) => result,
         _ = tokio::signal::ctrl_c() => {
@@ -124,7 +124,7 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
     let client = &client.with_leader_wait(options.timeout);
     let started = Instant::now();
     let mut screen = Screen::new(options.quiet, targets.len() == 1);
-    let ids: Vec<String> = targets.iter().map(|g| g.service_id.clone()).collect();
+    let ids: Vec<String> = targets.iter().map(|target| target.service_id.clone()).collect();
     let mut watcher = ChangeWatcher::new(client.clone(), ids);
     let mut tracked: Vec<TrackedService> = targets
         .into_iter()
@@ -150,17 +150,18 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
         fail_dependents(&mut tracked);
         let views: Vec<ServiceView<'_>> = tracked
             .iter()
-            .map(|r| ServiceView { name: &r.target.name, progress: &r.progress })
+            .map(|entry| ServiceView { name: &entry.target.name, progress: &entry.progress })
             .collect();
         screen.render(&views)?;
-        if tracked.iter().all(|r| r.progress.status.is_final()) {
+        if tracked.iter().all(|entry| entry.progress.status.is_final()) {
             break;
         }
         if options.timeout.is_some_and(|limit| started.elapsed() >= limit) {
             let limit = swarm_api::duration::format(options.timeout.unwrap_or_default());
             return Err(timeout_error(&tracked, &format!("failed to converge within {limit}")));
         }
-        let expected_delay = tracked.iter().map(|r| r.expected_delay).max().unwrap_or_default();
+        let expected_delay =
+            tracked.iter().map(|entry| entry.expected_delay).max().unwrap_or_default();
         if options
             .stall_timeout
             .is_some_and(|limit| last_progress.elapsed() >= limit.saturating_add(expected_delay))
@@ -172,7 +173,7 @@ async fn track(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) 
             ));
         }
         let stabilizing =
-            tracked.iter().any(|r| matches!(r.progress.status, Status::Stabilizing { .. }));
+            tracked.iter().any(|entry| matches!(entry.progress.status, Status::Stabilizing { .. }));
         watcher.next(stabilizing).await;
     }
     finish(&tracked, options.quiet)
@@ -187,11 +188,11 @@ async fn refresh(
     let mut progressed = false;
     let pending_ids: Vec<String> = tracked
         .iter()
-        .filter(|r| !r.progress.status.is_final())
-        .map(|r| r.target.service_id.clone())
+        .filter(|entry| !entry.progress.status.is_final())
+        .map(|entry| entry.target.service_id.clone())
         .collect();
     let tasks = list_current_tasks(client, pending_ids.clone()).await?;
-    for entry in tracked.iter_mut().filter(|r| pending_ids.contains(&r.target.service_id)) {
+    for entry in tracked.iter_mut().filter(|entry| pending_ids.contains(&entry.target.service_id)) {
         let service_tasks: Vec<&Task> =
             tasks.iter().filter(|t| t.service_id == entry.target.service_id).collect();
         let request = GetServiceRequest { service: entry.target.service_id.clone() };
@@ -252,10 +253,10 @@ fn pending_dependencies(service: &Service) -> Vec<String> {
 fn fail_dependents(tracked: &mut [TrackedService]) {
     let failed: Vec<String> = tracked
         .iter()
-        .filter(|r| matches!(r.progress.status, Status::Failed(_)))
-        .map(|r| r.target.name.clone())
+        .filter(|entry| matches!(entry.progress.status, Status::Failed(_)))
+        .map(|entry| entry.target.name.clone())
         .collect();
-    for entry in tracked.iter_mut().filter(|r| !r.progress.status.is_final()) {
+    for entry in tracked.iter_mut().filter(|entry| !entry.progress.status.is_final()) {
         if let Some(name) = entry.dependencies.iter().find(|name| failed.contains(name)) {
             entry.progress.status = Status::Failed(format!("dependency {name} failed"));
         }

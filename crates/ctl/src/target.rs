@@ -118,7 +118,7 @@ fn read_files(dir: &Path) -> Result<ClientFiles> {
 }
 
 fn client_files(files: &TlsFiles) -> Result<ClientFiles> {
-    Ok(ClientFiles::read(&files.ca, &files.certificate, &files.key)?)
+    Ok(ClientFiles::from_pem(&files.ca, &files.certificate, &files.key)?)
 }
 
 #[cfg(test)]

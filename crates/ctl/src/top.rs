@@ -77,7 +77,7 @@ struct Top {
 
 impl Top {
     async fn run(mut self) -> Result<()> {
-        let mut terminated = signal(SignalKind::terminate())?;
+        let mut sigterm = signal(SignalKind::terminate())?;
         let (mut last_draw, mut next_draw) = (Instant::now(), Instant::now());
         loop {
             if next_draw <= Instant::now() {
@@ -101,7 +101,7 @@ impl Top {
                     next_draw = last_draw;
                 }
                 () = sleep_until(next_draw.into()) => {}
-                _ = terminated.recv() => return Err(error::terminated()),
+                _ = sigterm.recv() => return Err(error::terminated()),
             }
         }
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::GetClusterRequest;
-use swarm_web_ui::{Busy, Connection, Deploy, Server, ServerConfig, User};
+use swarm_web_ui::{BusyFlag, Connection, Deploy, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
@@ -58,14 +58,14 @@ impl UiFlags {
         let port = listener.local_addr()?.port();
         let hosts = [LISTEN_ADDR, "localhost"].map(|host| format!("{host}:{port}")).to_vec();
         let deploy: Arc<dyn Deploy> = Arc::new(Subprocess { target: target.to_args() });
-        let site = Server::new(ServerConfig {
+        let server = Server::new(ServerConfig {
             connection: daemon.clone(),
             hosts,
             deploy: Some(deploy),
             authenticator: None,
         });
         let url =
-            format!("http://{LISTEN_ADDR}:{port}{}", site.login_path(User::new(name, daemon)));
+            format!("http://{LISTEN_ADDR}:{port}{}", server.login_path(User::new(name, daemon)));
         output::line(&url)?;
         output::diagnostic(
             "This link is valid for one browser and expires in two minutes. Press Ctrl-C to \
@@ -74,24 +74,24 @@ impl UiFlags {
         // The file must exist until the browser has read it. Without a browser, the printed link is enough.
         let _redirect = if self.no_open { None } else { open_browser(&url).ok() };
         tokio::select! {
-            never = serve(&site, &listener) => match never {},
+            never = serve(&server, &listener) => match never {},
             interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         }
     }
 }
 
-async fn serve(site: &Server, listener: &TcpListener) -> Infallible {
+async fn serve(server: &Server, listener: &TcpListener) -> Infallible {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             // Out of file descriptors; an immediate retry would also fail.
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let site = site.clone();
+        let server = server.clone();
         // The task is detached and stops when the process exits.
-        tokio::spawn(
-            async move { site.serve_connection(stream, Some(peer), Busy::default()).await },
-        );
+        tokio::spawn(async move {
+            server.serve_connection(stream, Some(peer), BusyFlag::default()).await
+        });
     }
 }
 

@@ -76,9 +76,11 @@ fn seconds(sample: &UsageSample) -> i64 {
 
 impl Usage {
     /// Returns the table cells for the node or service `id` in `all`.
-    pub fn cells(&self, all: &[UsageSeries], id: &str) -> Value {
-        let samples =
-            all.iter().find(|series| series.id == id).map_or(&[][..], |series| &series.samples);
+    pub fn cells(&self, all_series: &[UsageSeries], id: &str) -> Value {
+        let samples = all_series
+            .iter()
+            .find(|series| series.id == id)
+            .map_or(&[][..], |series| &series.samples);
         let current =
             samples.last().filter(|last| seconds(last) + MAX_SAMPLE_AGE_SECS > self.until);
         let cell = |format: &dyn Fn(&UsageSample) -> String| {

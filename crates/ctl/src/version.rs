@@ -25,7 +25,7 @@ pub struct VersionFlags {
 impl VersionFlags {
     /// Prints the client and daemon versions. The client version is printed even if the daemon is unreachable.
     pub async fn run(self, target: &Target) -> Result<()> {
-        let Some(form) = self.form.parse()? else {
+        let Some(format) = self.form.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
             match async { Client::connect(target).await?.info().await }.await {
                 Ok(info) => output::line(format_args!("swarmd   {}", info.version))?,
@@ -40,7 +40,7 @@ impl VersionFlags {
                 Value::Null
             }
         };
-        Ok(output::raw(form.render(&version_json(server))?.as_bytes())?)
+        Ok(output::raw(format.render(&version_json(server))?.as_bytes())?)
     }
 }
 

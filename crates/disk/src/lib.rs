@@ -84,10 +84,10 @@ impl DiskSpace {
     }
 
     fn bytes_level(&self) -> Level {
-        let reached = |(_, divisor, max_bytes): &&(Level, u64, u64)| {
+        let is_reached = |(_, divisor, max_bytes): &&(Level, u64, u64)| {
             self.free < (self.total / divisor).min(*max_bytes)
         };
-        THRESHOLDS.iter().find(reached).map_or(Level::Normal, |(level, ..)| *level)
+        THRESHOLDS.iter().find(is_reached).map_or(Level::Normal, |(level, ..)| *level)
     }
 
     fn inodes_level(&self) -> Level {

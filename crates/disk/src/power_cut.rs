@@ -81,14 +81,14 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         let kind = entry.file_type()?;
-        let copied = if kind.is_dir() {
+        let result = if kind.is_dir() {
             copy_dir(&from, &to)
         } else if kind.is_file() {
             fs::copy(&from, &to).map(drop)
         } else {
             Ok(())
         };
-        match copied {
+        match result {
             // Another thread removed the entry concurrently.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             other => other?,

@@ -23,10 +23,10 @@ use crate::nsd::Nsd;
 type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const ROUNDS: usize = 5;
-const SECONDS: f64 = 2.0;
+const ROUND_SECS: f64 = 2.0;
 /// Number of services per network, representative of a large cluster.
-const SERVICES: u16 = 1000;
-const TASKS: u8 = 3;
+const SERVICE_COUNT: u16 = 1000;
+const TASKS_PER_SERVICE: u8 = 3;
 const SERVER_CPU: usize = 0;
 const CLIENT_CPU: usize = 1;
 
@@ -54,13 +54,13 @@ fn main() -> BenchResult<()> {
         ("service tasks", |n| format!("tasks.service-{n}.back A\n")),
         ("empty AAAA responses", |n| format!("service-{n} AAAA\n")),
     ];
-    for (kind, make_query) in kinds {
-        fs::write(&query_file, (0..SERVICES).map(make_query).collect::<String>())?;
+    for (kind, format_query) in kinds {
+        fs::write(&query_file, (0..SERVICE_COUNT).map(format_query).collect::<String>())?;
         let (mut qps, mut qps_per_cpu, mut nsd_qps) = (vec![], vec![], vec![]);
         for _ in 0..ROUNDS {
             let (count, time) = run_dnsperf(server, &query_file)?;
             qps.push(count);
-            qps_per_cpu.push(count * SECONDS / time.as_secs_f64());
+            qps_per_cpu.push(count * ROUND_SECS / time.as_secs_f64());
             if let Some(nsd_server) = &nsd_server {
                 nsd_qps.push(run_dnsperf(nsd_server.address, &query_file)?.0);
             }
@@ -98,10 +98,10 @@ fn zone(name: &str) -> Zone {
 /// Returns the address records for all services and their tasks.
 fn records() -> Vec<(String, Ipv4Addr)> {
     let mut records = vec![];
-    for service in 0..SERVICES {
+    for service in 0..SERVICE_COUNT {
         let [high, low] = service.to_be_bytes();
         records.push((format!("service-{service}"), Ipv4Addr::new(10, high, low, 1)));
-        for task in 0..TASKS {
+        for task in 0..TASKS_PER_SERVICE {
             let address = Ipv4Addr::new(10, high, low, 2 + task);
             records.push((format!("tasks.service-{service}"), address));
         }
@@ -119,7 +119,7 @@ fn print_metric(name: &str, unit: &str, digits: usize, values: &[f64]) {
 fn run_dnsperf(server: SocketAddr, query_file: &Path) -> BenchResult<(f64, Duration)> {
     let (address, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("dnsperf");
-    let seconds = SECONDS.to_string();
+    let seconds = ROUND_SECS.to_string();
     command.args(["-s", &address, "-p", &port, "-l", &seconds, "-c", "4", "-q", "100", "-d"]);
     let cpu_start = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?);
     let output = command.arg(query_file).output()?;

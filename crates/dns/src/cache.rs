@@ -89,8 +89,9 @@ impl Cache {
         now: Instant,
     ) {
         let Some(key) = Key::new(upstreams, transport, query) else { return };
-        let same_question = question(reply)
-            .is_some_and(|echoed| question(query).is_some_and(|q| echoed.eq_ignore_ascii_case(q)));
+        let same_question = question(reply).is_some_and(|reply_question| {
+            question(query).is_some_and(|q| reply_question.eq_ignore_ascii_case(q))
+        });
         let Some((ttls, validity)) = cache_lifetime(reply).filter(|_| same_question) else {
             return;
         };

@@ -65,7 +65,7 @@ impl Catalog {
     }
 
     /// Returns whether every network in `network_ids` has a zone.
-    pub fn has_all(&self, network_ids: &[String]) -> bool {
+    pub fn has_all_zones(&self, network_ids: &[String]) -> bool {
         let table = self.table.load();
         network_ids.iter().all(|id| table.contains_key(id))
     }

@@ -36,8 +36,9 @@ pub async fn forward(
     upstreams: &[SocketAddr],
 ) -> Option<Vec<u8>> {
     let deadline = Instant::now() + FORWARD_TIMEOUT;
-    let first = upstreams.iter().take(MAX_UPSTREAMS);
-    let mut servers: VecDeque<Upstream> = first.map(|upstream| (*upstream, transport)).collect();
+    let candidates = upstreams.iter().take(MAX_UPSTREAMS);
+    let mut servers: VecDeque<Upstream> =
+        candidates.map(|upstream| (*upstream, transport)).collect();
     let (mut in_flight, mut last_error) = (JoinSet::new(), None);
     loop {
         let server = servers.pop_front();

@@ -161,7 +161,7 @@ fn resolve(
         LookupResult::Srv(targets) => srv_records(question, targets, rng),
         LookupResult::Addresses(mut list) => {
             shuffle(&mut list, rng);
-            let records = list.into_iter().map(|a| address_record(question.name(), a));
+            let records = list.into_iter().map(|a| address(question.name(), a));
             records.collect::<Vec<_>>().into()
         }
     })
@@ -185,8 +185,8 @@ fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
     }
 }
 
-fn address_record(name: &Name, address_record: IpAddr) -> Record {
-    let data = match address_record {
+fn address(name: &Name, address: IpAddr) -> Record {
+    let data = match address {
         IpAddr::V4(v4) => RData::A(A(v4)),
         IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
     };
@@ -213,7 +213,7 @@ fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng
     let mut resolved = Resolved::from(ResponseCode::NoError);
     for target in targets {
         let Some(host) = parse_fqdn(&target.host) else { continue };
-        resolved.additionals.extend(target.addresses.iter().map(|a| address_record(&host, *a)));
+        resolved.additionals.extend(target.addresses.iter().map(|a| address(&host, *a)));
         let data = RData::SRV(SRV::new(0, 0, target.port, host));
         resolved.answers.push(Record::from_rdata(question.name().clone(), TTL_SECONDS, data));
     }

@@ -99,15 +99,15 @@ fn find<'z, T: ?Sized>(
 }
 
 fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
-    if let Some((zone, servers)) = find(zones, name, Zone::srv_records) {
-        let target = |server: &SrvRecord| SrvTarget {
-            host: format!("{}.{}", server.host, zone.network()),
-            port: server.port,
-            addresses: zone.addresses(&server.host).unwrap_or_default().to_vec(),
+    if let Some((zone, records)) = find(zones, name, Zone::srv_records) {
+        let target = |record: &SrvRecord| SrvTarget {
+            host: format!("{}.{}", record.host, zone.network()),
+            port: record.port,
+            addresses: zone.addresses(&record.host).unwrap_or_default().to_vec(),
         };
         return match kind {
             RecordType::SRV | RecordType::ANY => {
-                LookupResult::Srv(servers.iter().map(target).collect())
+                LookupResult::Srv(records.iter().map(target).collect())
             }
             _ => LookupResult::NoData,
         };

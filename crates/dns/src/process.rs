@@ -251,10 +251,12 @@ impl Process {
         worker.fds.iter().map(OwnedFd::try_clone).collect()
     }
 
-    fn stop(&self, now: bool) {
-        std::mem::take(&mut *self.workers.lock()).values().for_each(|worker| worker.stop(now));
+    fn stop(&self, immediate: bool) {
+        std::mem::take(&mut *self.workers.lock())
+            .values()
+            .for_each(|worker| worker.stop(immediate));
         self.tasks.close();
-        if now {
+        if immediate {
             self.abort.cancel();
         }
         self.stop.cancel();
@@ -275,9 +277,9 @@ impl Process {
 }
 
 impl Worker {
-    fn stop(&self, now: bool) {
+    fn stop(&self, immediate: bool) {
         self.stop.cancel();
-        if now {
+        if immediate {
             self.abort.cancel();
         }
     }

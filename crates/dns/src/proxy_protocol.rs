@@ -45,20 +45,20 @@ pub struct Relay {
 /// all connections. `network` is the container's network namespace.
 pub async fn relay(
     listener: std::net::TcpListener,
-    network: OwnedFd,
+    netns: OwnedFd,
     relay: Relay,
     stop: CancellationToken,
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    let sockets = Arc::new(Mutex::new(spawn_socket_pool(network)?));
+    let sockets = Arc::new(Mutex::new(spawn_socket_pool(netns)?));
     let (abort, connections) = (CancellationToken::new(), TaskTracker::new());
     // Abort open connections if the future is dropped.
     let _guard = abort.clone().drop_guard();
     let slots = Slots::new();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-        let (client, from) = match accepted {
-            Ok((client, SocketAddr::V4(from))) => (client, from),
+        let (client, peer) = match accepted {
+            Ok((client, SocketAddr::V4(peer))) => (client, peer),
             Ok(_) => continue,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept connection on published port");
@@ -66,8 +66,8 @@ pub async fn relay(
                 continue;
             }
         };
-        let Some(slot) = slots.acquire(*from.ip()) else {
-            tracing::debug!(%from,
+        let Some(slot) = slots.acquire(*peer.ip()) else {
+            tracing::debug!(%peer,
                 "connection limit reached on published port; rejecting connection");
             let _ = client.set_zero_linger();
             continue;
@@ -76,14 +76,14 @@ pub async fn relay(
         connections.spawn(abort.clone().run_until_cancelled_owned(async move {
             let session = async {
                 let socket = sockets.lock().await.recv().await;
-                proxy((&client, &slot), socket, &proxy_header(from, relay.published), relay).await
+                proxy((&client, &slot), socket, &proxy_header(peer, relay.published), relay).await
             };
             let failure = match slot.abort.run_until_cancelled(session).await {
                 Some(result) => result.err(),
                 None => Some(io::Error::other("idle connection evicted")),
             };
             if let Some(error) = failure {
-                tracing::debug!(%from, %error, "proxied connection failed");
+                tracing::debug!(%peer, %error, "proxied connection failed");
                 // Reset the client connection, as if the application had closed it.
                 let _ = client.set_zero_linger();
             }
@@ -95,13 +95,13 @@ pub async fn relay(
 }
 
 /// Spawns a thread that preallocates sockets in the container's network namespace.
-fn spawn_socket_pool(network: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
+fn spawn_socket_pool(netns: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
     let (sender, sockets) = mpsc::channel(SOCKET_POOL_SIZE);
     let fill_pool = move || {
-        if let Err(error) = setns(&network, CloneFlags::CLONE_NEWNET) {
+        if let Err(error) = setns(&netns, CloneFlags::CLONE_NEWNET) {
             return tracing::error!(%error, "failed to enter container network namespace");
         }
-        drop(network);
+        drop(netns);
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         while !sender.is_closed() {
             match socket(AddressFamily::Inet, SockType::Stream, flags, None) {
@@ -204,10 +204,10 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let stop = CancellationToken::new();
         let (shutdown, published) = (stop.clone(), "192.0.2.1:80".parse().unwrap());
-        let network = File::open("/proc/self/ns/net").unwrap().into();
+        let netns = File::open("/proc/self/ns/net").unwrap().into();
         let thread = thread::spawn(move || {
             let runtime = tokio::runtime::Runtime::new()?;
-            runtime.block_on(relay(listener, network, Relay { target, published }, shutdown))
+            runtime.block_on(relay(listener, netns, Relay { target, published }, shutdown))
         });
         (server, port, stop, thread)
     }

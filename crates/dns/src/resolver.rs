@@ -125,12 +125,12 @@ struct Lifecycle {
 
 fn register_socket<S, T>(
     socket: &'static str,
-    std: S,
+    std_socket: S,
     set_nonblocking: impl FnOnce(&S) -> std::io::Result<()>,
     register: impl FnOnce(S) -> std::io::Result<T>,
 ) -> Result<T, ServeError> {
-    set_nonblocking(&std)
-        .and_then(|()| register(std))
+    set_nonblocking(&std_socket)
+        .and_then(|()| register(std_socket))
         .map_err(|source| ServeError::Setup { socket, source })
 }
 
@@ -145,7 +145,7 @@ impl Resolver {
     /// a recently started daemon may not have sent them yet.
     async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.upstream_reply(query, transport).await?;
-        if is_nxdomain(&reply) && !self.catalog.has_all(&self.scope.networks) {
+        if is_nxdomain(&reply) && !self.catalog.has_all_zones(&self.scope.networks) {
             return error_response(query, ResponseCode::ServFail);
         }
         Some(reply)
@@ -277,7 +277,7 @@ async fn serve_connection(
         };
         let Some(reply) = reply else { return Ok(()) };
         match tokio::time::timeout(TCP_IDLE_TIMEOUT, write_message(&mut stream, &reply)).await {
-            Ok(written) => written?,
+            Ok(result) => result?,
             Err(_) => return Ok(()),
         }
     }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 pub use self::process::Sockets;
 pub use self::state::HealthCheck;
-use self::state::{ResolverState, SEPARATOR};
+use self::state::{SEPARATOR, SupervisorState};
 use crate::protocol::WorkerSpec;
 use crate::{Zone, ZoneChange};
 
@@ -31,7 +31,7 @@ pub struct DnsProcessConfig {
 #[derive(Clone)]
 pub struct Supervisor {
     /// Must only be locked on blocking threads, because every update waits for the server to respond.
-    state: Arc<Mutex<ResolverState>>,
+    state: Arc<Mutex<SupervisorState>>,
     process_exited: Arc<Notify>,
 }
 
@@ -42,10 +42,10 @@ impl Supervisor {
         let process_exited = Arc::new(Notify::new());
         let notify = process_exited.clone();
         let open = move || {
-            ResolverState::open(config.clone(), notify.clone()).or_else(|error| {
+            SupervisorState::open(config.clone(), notify.clone()).or_else(|error| {
                 tracing::warn!(%error, "failed to reattach to existing DNS server");
                 process::stop_all(&config.dir)?;
-                ResolverState::open(config, notify)
+                SupervisorState::open(config, notify)
             })
         };
         let state = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
@@ -104,12 +104,12 @@ impl Supervisor {
 
     /// Verifies that the server is running and up to date, and repairs it if necessary. Returns the tasks that need new sockets.
     pub async fn check(&self) -> io::Result<HealthCheck> {
-        self.with_state(ResolverState::check).await
+        self.with_state(SupervisorState::check).await
     }
 
     /// Returns the number of queries received since the server started.
     pub async fn query_count(&self) -> io::Result<u64> {
-        self.with_state(ResolverState::query_count).await
+        self.with_state(SupervisorState::query_count).await
     }
 
     /// Waits until the server exits unexpectedly.
@@ -119,7 +119,7 @@ impl Supervisor {
 
     async fn with_state<T: Send + 'static>(
         &self,
-        f: impl FnOnce(&mut ResolverState) -> io::Result<T> + Send + 'static,
+        f: impl FnOnce(&mut SupervisorState) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let state = self.state.clone();
         let f = move || f(&mut state.lock());

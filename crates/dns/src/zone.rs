@@ -89,10 +89,10 @@ impl Zone {
 
     /// Adds an SRV record. `name` has the form `_port._protocol.service`.
     pub fn insert_srv(&mut self, name: &str, host: &str, port: u16) {
-        let server = SrvRecord { host: normalize_name(host), port };
-        let servers = self.servers.entry(normalize_name(name)).or_default();
-        if !servers.contains(&server) {
-            servers.push(server);
+        let record = SrvRecord { host: normalize_name(host), port };
+        let records = self.servers.entry(normalize_name(name)).or_default();
+        if !records.contains(&record) {
+            records.push(record);
         }
     }
 

@@ -153,7 +153,7 @@ impl Api {
     }
 
     /// Converts an error from [`Api::client`], adding details if this node is not a manager.
-    pub async fn explain(&self, status: Status) -> Error {
+    pub async fn convert_status(&self, status: Status) -> Error {
         self.client.classify_error(status).await.into()
     }
 

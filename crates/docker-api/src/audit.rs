@@ -105,7 +105,8 @@ impl Drop for PendingEvent {
 pub async fn audit_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let query = Query::from_uri(request.uri()).unwrap_or_default();
     let (method, path) = (request.method(), request.uri().path());
-    let Some((event, is_delegated)) = describe(&api, api.user(), method, path, &query) else {
+    let Some((event, is_delegated)) = event_for_request(&api, api.user(), method, path, &query)
+    else {
         return next.run(request).await;
     };
     if is_delegated {
@@ -129,7 +130,7 @@ pub async fn audit_request(State(api): State<Api>, mut request: Request, next: N
     pending.status = status;
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let _until_sent = &pending;
+            let _record_on_drop = &pending;
             frame
         }))
     })
@@ -143,7 +144,7 @@ pub async fn mark_handled(mut response: Response) -> Response {
 
 /// Records that a read-only client was denied an audited route.
 pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
-    if let Some((event, _)) = describe(api, Some(user), method, path, &Query::default()) {
+    if let Some((event, _)) = event_for_request(api, Some(user), method, path, &Query::default()) {
         (api.system_info().record_audit)(AuditEvent {
             outcome: outcome(StatusCode::FORBIDDEN),
             ..event
@@ -167,7 +168,7 @@ pub fn buildkit_auditor(api: Api) -> Auditor {
 }
 
 /// Returns the event of a request, without an outcome, and whether a gRPC service records it. `None` if it is not audited.
-fn describe(
+fn event_for_request(
     api: &Api,
     user: Option<&User>,
     method: &Method,

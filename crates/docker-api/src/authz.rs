@@ -60,13 +60,13 @@ impl Api {
 /// Middleware that denies requests not permitted for the operator role.
 pub async fn authorize(State(api): State<Api>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    match api.user().map_or(Ok(()), |user| check(&api, user, method, path)) {
+    match api.user().map_or(Ok(()), |user| check_request(&api, user, method, path)) {
         Ok(()) => next.run(request).await,
         Err(error) => error.into_response(),
     }
 }
 
-fn check(api: &Api, user: &User, method: &Method, path: &str) -> Result<()> {
+fn check_request(api: &Api, user: &User, method: &Method, path: &str) -> Result<()> {
     if access::is_read_only_route(method, path) {
         return Ok(());
     }

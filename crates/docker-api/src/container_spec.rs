@@ -146,12 +146,13 @@ const NAME_MAX: usize = 255;
 
 /// Parses a `Healthcheck` object.
 pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
-    let mut time = |key: &str| {
-        let time = config.duration(key)?.filter(|time| !time.is_zero());
-        Ok::<_, Error>(time)
+    let mut parse_duration = |key: &str| {
+        let duration = config.duration(key)?.filter(|duration| !duration.is_zero());
+        Ok::<_, Error>(duration)
     };
-    let (interval, timeout) = (time("Interval")?, time("Timeout")?);
-    let (start_period, start_interval) = (time("StartPeriod")?, time("StartInterval")?);
+    let (interval, timeout) = (parse_duration("Interval")?, parse_duration("Timeout")?);
+    let (start_period, start_interval) =
+        (parse_duration("StartPeriod")?, parse_duration("StartInterval")?);
     Ok(Healthcheck {
         test: config.strings("Test")?,
         interval,

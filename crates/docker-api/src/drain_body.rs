@@ -61,19 +61,20 @@ impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Body for DrainOnDrop<B> {
 
 impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Drop for DrainOnDrop<B> {
     fn drop(&mut self) {
-        let rest = self.body.take().filter(|body| !body.is_end_stream() && !self.expects_continue);
+        let remaining =
+            self.body.take().filter(|body| !body.is_end_stream() && !self.expects_continue);
         // The runtime is unavailable during daemon shutdown.
-        if let (Some(rest), Ok(_)) = (rest, Handle::try_current()) {
-            swarm_budget::spawn(drain(rest));
+        if let (Some(remaining), Ok(_)) = (remaining, Handle::try_current()) {
+            swarm_budget::spawn(drain(remaining));
         }
     }
 }
 
-async fn drain(mut rest: impl Body<Data = Bytes> + Unpin) {
-    let mut count = 0;
-    while let Ok(Some(Ok(frame))) = timeout(CHUNK_TIMEOUT, rest.frame()).await {
-        count += frame.data_ref().map_or(0, |bytes| bytes.len() as u64);
-        if count > MAX_DRAIN_BYTES {
+async fn drain(mut remaining: impl Body<Data = Bytes> + Unpin) {
+    let mut drained_bytes = 0;
+    while let Ok(Some(Ok(frame))) = timeout(CHUNK_TIMEOUT, remaining.frame()).await {
+        drained_bytes += frame.data_ref().map_or(0, |bytes| bytes.len() as u64);
+        if drained_bytes > MAX_DRAIN_BYTES {
             return;
         }
     }

@@ -167,7 +167,7 @@ impl From<CallError> for Error {
         let unavailable = |message: String| Self::new(StatusCode::SERVICE_UNAVAILABLE, message);
         match error {
             CallError::Rejected(status) => status.into(),
-            CallError::NotManager(info) => unavailable(not_a_manager(&info)),
+            CallError::NotManager(info) => unavailable(not_manager_message(&info)),
             CallError::NoLeader(_) | CallError::ConnectionLost => unavailable(error.to_string()),
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
@@ -179,7 +179,7 @@ impl From<CallError> for Error {
     }
 }
 
-fn not_a_manager(info: &InfoResponse) -> String {
+fn not_manager_message(info: &InfoResponse) -> String {
     match info.state() {
         LocalState::Inactive => NOT_IN_SWARM.into(),
         LocalState::InCluster if info.role() == NodeRole::Worker => NOT_MANAGER_WORKER.into(),

@@ -132,7 +132,7 @@ impl Fields {
     }
 
     /// Reads a floating-point number. Defaults to 0.
-    pub fn decimal(&mut self, key: &str) -> Result<f64> {
+    pub fn float(&mut self, key: &str) -> Result<f64> {
         match self.take(key) {
             Value::Null => Ok(0.0),
             Value::Number(number) => Ok(number.as_f64().unwrap_or_default()),

@@ -36,14 +36,14 @@ pub fn write(buffer: &mut Vec<u8>, value: &impl Serialize) {
 
 fn chunks<T>(items: Vec<T>, mut write: impl FnMut(T, &mut Vec<u8>)) -> impl Iterator<Item = Bytes> {
     let count = items.len().div_ceil(CHUNK_SIZE).max(1);
-    let mut rest = items.into_iter();
-    let mut size = 0;
+    let mut remaining = items.into_iter();
+    let mut capacity = 0;
     (0..count).map(move |chunk_index| {
-        let mut buffer = Vec::with_capacity(size);
+        let mut buffer = Vec::with_capacity(capacity);
         if chunk_index == 0 {
             buffer.push(b'[');
         }
-        for (index, item) in rest.by_ref().take(CHUNK_SIZE).enumerate() {
+        for (index, item) in remaining.by_ref().take(CHUNK_SIZE).enumerate() {
             if chunk_index + index > 0 {
                 buffer.push(b',');
             }
@@ -53,7 +53,7 @@ fn chunks<T>(items: Vec<T>, mut write: impl FnMut(T, &mut Vec<u8>)) -> impl Iter
             buffer.push(b']');
         }
         // Use this chunk's size as the capacity hint for the next one.
-        size = buffer.len() + buffer.len() / 8;
+        capacity = buffer.len() + buffer.len() / 8;
         buffer.into()
     })
 }

@@ -173,7 +173,7 @@ pub async fn task_logs(
         SubscribeLogsRequest { selector: Some(selector), options: Some(params.options()) };
     let messages = match api.client().logs().subscribe_logs(request).await {
         Ok(response) => response.into_inner(),
-        Err(status) => return Err(api.explain(status).await),
+        Err(status) => return Err(api.convert_status(status).await),
     };
     let deadline = params.deadline();
     let lines = LineAssembler::new(params, format);
@@ -308,10 +308,10 @@ mod tests {
         let options = params().options();
         assert_eq!((options.tail, options.streams), (3, vec![LogStream::Stderr.into()]));
         assert_eq!(options.since, Some(from_nanos(12_500_000_000)));
-        for bad in [("tail", "-1"), ("since", "x"), ("until", "1.x")] {
+        for invalid in [("tail", "-1"), ("since", "x"), ("until", "1.x")] {
             assert!(
-                LogQuery::parse(&Query::from_pairs(&[("stdout", "1"), bad])).is_err(),
-                "{bad:?}"
+                LogQuery::parse(&Query::from_pairs(&[("stdout", "1"), invalid])).is_err(),
+                "{invalid:?}"
             );
         }
         assert!(LogQuery::parse(&Query::from_pairs(&[])).is_err());

@@ -107,7 +107,7 @@ impl NodeProxy {
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
         let mut response = match self.api.client().send_engine_request(Some(node), request).await {
             Ok(response) => response,
-            Err(EngineError::Connect(status)) => return Err(self.api.explain(status).await),
+            Err(EngineError::Connect(status)) => return Err(self.api.convert_status(status).await),
             Err(error @ EngineError::ConnectionLost(_)) => {
                 return Err(Error::new(StatusCode::BAD_GATEWAY, error.to_string()));
             }

@@ -167,8 +167,8 @@ mod tests {
         assert_eq!(parse_unix_nanos("12"), Some(12_000_000_000));
         assert_eq!(parse_unix_nanos("12.5"), Some(12_500_000_000));
         assert_eq!(parse_unix_nanos("1.000000001"), Some(1_000_000_001));
-        for bad in ["", "x", "1.x", "1.0000000001", "99999999999999", "2024-01-01T00:00:00Z"] {
-            assert_eq!(parse_unix_nanos(bad), None, "{bad}");
+        for invalid in ["", "x", "1.x", "1.0000000001", "99999999999999", "2024-01-01T00:00:00Z"] {
+            assert_eq!(parse_unix_nanos(invalid), None, "{invalid}");
         }
     }
 
@@ -178,8 +178,8 @@ mod tests {
         let set = r#"{"label":{"a=b":true,"c":false},"id":{"x":true,"y":true}}"#;
         assert_eq!(Filters::parse(set).unwrap(), list);
         assert_eq!(list.values("id"), ["x", "y"]);
-        for bad in ["x", "[]", r#"{"id":"x"}"#, r#"{"id":[1]}"#] {
-            assert!(Filters::parse(bad).is_err(), "{bad}");
+        for invalid in ["x", "[]", r#"{"id":"x"}"#, r#"{"id":[1]}"#] {
+            assert!(Filters::parse(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -56,7 +56,7 @@ const MAX_BODY_SIZE: usize = 8 << 20;
 
 /// Builds the router with `api` as its state.
 pub fn router(api: Api) -> Router {
-    registered()
+    all_routes()
         .fallback(fallback)
         .method_not_allowed_fallback(fallback)
         .layer(DefaultBodyLimit::max(MAX_BODY_SIZE))
@@ -64,7 +64,7 @@ pub fn router(api: Api) -> Router {
 }
 
 /// Returns all routes, without fallbacks or state. Each route needs an audit rule in [`crate::audit`].
-pub fn registered() -> Router<Api> {
+pub fn all_routes() -> Router<Api> {
     Router::new()
         .merge(auth::routes())
         .merge(build::routes())

@@ -87,8 +87,8 @@ async fn handle_connection<E: Listener>(
     let (account, evicted) = (client.account.clone(), client.evicted.clone());
     let serving = async move {
         let routes = routes.select(client.access, client.user.take());
-        let handle = E::dup_socket(&client.stream);
-        serve_connection(client, handle, routes, cancel).await;
+        let socket = E::dup_socket(&client.stream);
+        serve_connection(client, socket, routes, cancel).await;
     };
     match account {
         // A throttled connection would detect its eviction late and block other callers from connecting until then.
@@ -108,8 +108,8 @@ async fn route(
         response
     };
     let Some(account) = account else { return handler(request.map(Body::new)).await };
-    let served = account.serve(Protocol::Http, request, |request| handler(request.map(Body::new)));
-    match served.await {
+    let result = account.serve(Protocol::Http, request, |request| handler(request.map(Body::new)));
+    match result.await {
         Ok(response) => response.map(Body::new),
         Err(exceeded) => {
             Error::new(StatusCode::TOO_MANY_REQUESTS, exceeded.to_string()).into_response()
@@ -120,7 +120,7 @@ async fn route(
 /// Serves an admitted client until it disconnects. See [`Listener::dup_socket`] for the second handle.
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
-    handle: Option<UnixStream>,
+    socket: Option<UnixStream>,
     routes: Router,
     cancel: CancellationToken,
 ) where
@@ -131,11 +131,11 @@ pub async fn serve_connection<S>(
         is_busy.store(true, Ordering::Relaxed);
         let response = route(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
-        async move { Ok::<_, Infallible>(idle_after(response.await, is_busy)) }
+        async move { Ok::<_, Infallible>(mark_idle_when_sent(response.await, is_busy)) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .half_close(handle.is_some())
+        .half_close(socket.is_some())
         .max_buf_size(MAX_BUFFER_SIZE)
         .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
@@ -143,7 +143,7 @@ pub async fn serve_connection<S>(
     let mut connection = pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        () = wait_for_hangup(handle) => return,
+        () = wait_for_hangup(socket) => return,
         () = evicted.cancelled() => return,
         () = cancel.cancelled() => {
             connection.as_mut().graceful_shutdown();
@@ -170,28 +170,28 @@ impl Drop for BusyGuard {
 
 /// Wraps `response` so that the connection becomes idle once the body is sent. An upgraded connection remains busy until
 /// it closes.
-fn idle_after(response: Response, is_busy: Arc<AtomicBool>) -> Response {
+fn mark_idle_when_sent(response: Response, is_busy: Arc<AtomicBool>) -> Response {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response;
     }
     let guard = BusyGuard(is_busy);
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let _until_sent = &guard;
+            let _guard = &guard;
             frame
         }))
     })
 }
 
 /// Waits until the client has closed both directions of its connection.
-async fn wait_for_hangup(handle: Option<UnixStream>) {
-    let Some(handle) = handle else { return pending().await };
-    while let Ok(ready) = handle.ready(Interest::WRITABLE).await {
+async fn wait_for_hangup(socket: Option<UnixStream>) {
+    let Some(socket) = socket else { return pending().await };
+    while let Ok(ready) = socket.ready(Interest::WRITABLE).await {
         if ready.is_write_closed() {
             return;
         }
         // Does not write; clears the readiness to wait for the next change.
-        let _ = handle.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
+        let _ = socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
     }
 }
 
@@ -210,9 +210,9 @@ mod tests {
 
     /// Starts a server for `routes`, connects and sends `GET /`.
     async fn connect(routes: Router) -> (UnixStream, CancellationToken, JoinHandle<()>) {
-        let (mut client, cancel, serving) = open(routes).await;
+        let (mut client, cancel, server) = open(routes).await;
         client.write_all(b"GET / HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n").await.unwrap();
-        (client, cancel, serving)
+        (client, cancel, server)
     }
 
     /// Like [`connect`], but does not send a request.
@@ -224,20 +224,20 @@ mod tests {
         let routes = Routers { full: routes.clone(), read_only: routes, per_user };
         let cancel = CancellationToken::new();
         let socket = Socket { listener, access: Access::Full };
-        let serving = tokio::spawn(serve(socket, routes, cancel.clone()));
-        (UnixStream::connect(&path).await.unwrap(), cancel, serving)
+        let server = tokio::spawn(serve(socket, routes, cancel.clone()));
+        (UnixStream::connect(&path).await.unwrap(), cancel, server)
     }
 
     #[tokio::test]
     async fn endless_stream_does_not_block_shutdown() {
         let endless =
             || async { Body::from_stream(futures::stream::pending::<io::Result<String>>()) };
-        let (mut client, cancel, serving) = connect(Router::new().route("/", get(endless))).await;
+        let (mut client, cancel, server) = connect(Router::new().route("/", get(endless))).await;
         let mut response = [0; 15];
         client.read_exact(&mut response).await.unwrap();
         assert_eq!(&response, b"HTTP/1.1 200 OK");
         cancel.cancel();
-        timeout(DRAIN_TIMEOUT * 5, serving).await.expect("server should stop").unwrap();
+        timeout(DRAIN_TIMEOUT * 5, server).await.expect("server should stop").unwrap();
     }
 
     /// Notifies on drop.
@@ -271,7 +271,7 @@ mod tests {
         let busy = |status| {
             let is_busy = Arc::new(AtomicBool::new(true));
             let response = Response::builder().status(status).body(Body::from("text")).unwrap();
-            (idle_after(response, is_busy.clone()), is_busy)
+            (mark_idle_when_sent(response, is_busy.clone()), is_busy)
         };
         let (response, is_busy) = busy(StatusCode::OK);
         assert!(is_busy.load(Ordering::Relaxed));

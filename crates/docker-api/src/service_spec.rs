@@ -25,8 +25,8 @@ pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
     if name.is_empty() {
         name = swarm_api::name::random();
     }
-    let mut task = task(spec.object("TaskTemplate")?)?;
-    let networks = networks(&mut spec)?;
+    let mut task = parse_task(spec.object("TaskTemplate")?)?;
+    let networks = parse_networks(&mut spec)?;
     let legacy_networks = task.networks.is_empty() && !networks.is_empty();
     if legacy_networks {
         task.networks = networks;
@@ -34,10 +34,10 @@ pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
     let mut service = ServiceSpec {
         annotations: Some(Annotations { name, labels: spec.map("Labels")? }),
         task: Some(task),
-        mode: mode(spec.object("Mode")?)?,
-        update: spec.optional_object("UpdateConfig")?.map(policy::update).transpose()?,
-        rollback: spec.optional_object("RollbackConfig")?.map(policy::update).transpose()?,
-        endpoint: spec.optional_object("EndpointSpec")?.map(endpoint::endpoint).transpose()?,
+        mode: parse_mode(spec.object("Mode")?)?,
+        update: spec.optional_object("UpdateConfig")?.map(policy::parse_update).transpose()?,
+        rollback: spec.optional_object("RollbackConfig")?.map(policy::parse_update).transpose()?,
+        endpoint: spec.optional_object("EndpointSpec")?.map(endpoint::parse).transpose()?,
         legacy_networks,
         ..ServiceSpec::default()
     };
@@ -47,7 +47,7 @@ pub fn parse(mut spec: Fields) -> Result<ServiceSpec> {
 
 /// Parses the service mode. As in Docker, replicas and concurrency default to 1, and total completions default to the
 /// concurrency.
-fn mode(mut modes: Fields) -> Result<Option<Mode>> {
+fn parse_mode(mut modes: Fields) -> Result<Option<Mode>> {
     let mut parsed = Vec::new();
     if let Some(mut mode) = modes.optional_object("Replicated")? {
         let replicas = mode.number("Replicas")?.unwrap_or(1);
@@ -70,7 +70,7 @@ fn mode(mut modes: Fields) -> Result<Option<Mode>> {
     }
 }
 
-fn task(mut task: Fields) -> Result<TaskSpec> {
+fn parse_task(mut task: Fields) -> Result<TaskSpec> {
     let runtime = task.string("Runtime")?;
     if !matches!(runtime.as_str(), "" | "container") {
         return Err(Error::unsupported(&format!("runtime {runtime}")));
@@ -81,22 +81,22 @@ fn task(mut task: Fields) -> Result<TaskSpec> {
     let container =
         container.ok_or_else(|| Error::invalid("mismatched Runtime and *Spec fields"))?;
     Ok(TaskSpec {
-        container: Some(container::container(container)?),
-        resources: task.optional_object("Resources")?.map(requirements).transpose()?,
-        restart: task.optional_object("RestartPolicy")?.map(policy::restart).transpose()?,
-        placement: task.optional_object("Placement")?.map(placement).transpose()?,
-        log_driver: task.optional_object("LogDriver")?.map(log_driver).transpose()?,
-        networks: networks(&mut task)?,
+        container: Some(container::parse(container)?),
+        resources: task.optional_object("Resources")?.map(parse_requirements).transpose()?,
+        restart: task.optional_object("RestartPolicy")?.map(policy::parse_restart).transpose()?,
+        placement: task.optional_object("Placement")?.map(parse_placement).transpose()?,
+        log_driver: task.optional_object("LogDriver")?.map(parse_log_driver).transpose()?,
+        networks: parse_networks(&mut task)?,
         force_update: task.number("ForceUpdate")?.unwrap_or(0),
         singleton: task.flag("Singleton")?,
     })
 }
 
-fn log_driver(mut driver: Fields) -> Result<LogDriver> {
+fn parse_log_driver(mut driver: Fields) -> Result<LogDriver> {
     Ok(LogDriver { name: driver.string("Name")?, options: driver.map("Options")? })
 }
 
-fn networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
+fn parse_networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
     let attachment = |mut config: Fields| {
         Ok(NetworkAttachmentConfig {
             target: config.string("Target")?,
@@ -107,18 +107,21 @@ fn networks(parent: &mut Fields) -> Result<Vec<NetworkAttachmentConfig>> {
     parent.objects("Networks")?.into_iter().map(attachment).collect()
 }
 
-fn requirements(mut requirements: Fields) -> Result<ResourceRequirements> {
+fn parse_requirements(mut requirements: Fields) -> Result<ResourceRequirements> {
     // Added in Docker API 1.52.
     requirements.reject_if_set("SwapBytes")?;
     requirements.reject_if_set("MemorySwappiness")?;
     Ok(ResourceRequirements {
-        limits: requirements.optional_object("Limits")?.map(resources).transpose()?,
-        reservations: requirements.optional_object("Reservations")?.map(resources).transpose()?,
+        limits: requirements.optional_object("Limits")?.map(parse_resources).transpose()?,
+        reservations: requirements
+            .optional_object("Reservations")?
+            .map(parse_resources)
+            .transpose()?,
     })
 }
 
-fn resources(mut amounts: Fields) -> Result<Resources> {
-    let generic = amounts.objects("GenericResources")?.into_iter().map(generic);
+fn parse_resources(mut amounts: Fields) -> Result<Resources> {
+    let generic = amounts.objects("GenericResources")?.into_iter().map(parse_generic_resource);
     Ok(Resources {
         generic: generic.collect::<Result<_>>()?,
         nano_cpus: amounts.number("NanoCPUs")?.unwrap_or(0),
@@ -127,7 +130,7 @@ fn resources(mut amounts: Fields) -> Result<Resources> {
     })
 }
 
-fn generic(mut resource: Fields) -> Result<GenericResource> {
+fn parse_generic_resource(mut resource: Fields) -> Result<GenericResource> {
     if let Some(mut named) = resource.optional_object("NamedResourceSpec")? {
         let (kind, names) = (named.string("Kind")?, vec![named.string("Value")?]);
         return Ok(GenericResource { kind, names, count: 0 });
@@ -137,7 +140,7 @@ fn generic(mut resource: Fields) -> Result<GenericResource> {
     Ok(GenericResource { kind: discrete.string("Kind")?, count, names: Vec::new() })
 }
 
-fn placement(mut placement: Fields) -> Result<Placement> {
+fn parse_placement(mut placement: Fields) -> Result<Placement> {
     let preference = |mut preference: Fields| {
         let spread = preference.object("Spread")?.string("SpreadDescriptor")?;
         Ok(PlacementPreference { spread })

@@ -41,8 +41,8 @@ pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
         return status_reason.to_owned();
     }
     if task.desired_state() == TaskState::Ready {
-        let due = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
-        let remaining = due.saturating_sub(swarm_api::time::unix_nanos(now));
+        let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
+        let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
         let failures = match task.consecutive_failures {
             0 | 1 => String::new(),
             n => format!(", after {n} consecutive failures"),

@@ -133,11 +133,11 @@ mod tests {
             subnet6: "fd00::/64".into(),
             ..Network::default()
         };
-        let attached = NodeAttachment { network_id: "n1".into(), address: "10.0.1.9".into() };
+        let attachment = NodeAttachment { network_id: "n1".into(), address: "10.0.1.9".into() };
         let description = NodeDescription { data_path_mtu: 1400, ..NodeDescription::default() };
         let node = Node {
             id: "a".into(),
-            attachments: vec![attached],
+            attachments: vec![attachment],
             description: Some(description),
             ..Node::default()
         };

@@ -55,7 +55,7 @@ impl Budget {
         escape: char,
         lookup: Lookup<'_>,
     ) -> Result<String, String> {
-        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
+        Expander { chars: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
             .expand_until(None)
     }
 
@@ -66,7 +66,8 @@ impl Budget {
         escape: char,
         lookup: Lookup<'_>,
     ) -> Result<String, String> {
-        Expander { rest: text.chars().peekable(), escape, lookup, depth: 0, budget: self }.heredoc()
+        Expander { chars: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
+            .expand_heredoc()
     }
 
     fn charge(&self, bytes: usize) -> Result<(), String> {
@@ -79,7 +80,7 @@ impl Budget {
 }
 
 struct Expander<'a> {
-    rest: Peekable<Chars<'a>>,
+    chars: Peekable<Chars<'a>>,
     escape: char,
     lookup: Lookup<'a>,
     depth: usize,
@@ -90,13 +91,13 @@ impl Expander<'_> {
     /// Expands input up to and including a character in `stop`, or to the end of input if `stop` is `None`.
     fn expand_until(&mut self, stop: Option<&[char]>) -> Result<String, String> {
         let mut text = String::new();
-        while let Some(ch) = self.rest.next() {
+        while let Some(ch) = self.chars.next() {
             match ch {
                 _ if stop.is_some_and(|stop| stop.contains(&ch)) => return Ok(text),
-                '\'' => self.single_quoted(&mut text)?,
-                '"' => self.double_quoted(&mut text)?,
-                '$' => text.push_str(&self.variable()?),
-                _ if ch == self.escape => text.extend(self.rest.next()),
+                '\'' => self.read_single_quoted(&mut text)?,
+                '"' => self.read_double_quoted(&mut text)?,
+                '$' => text.push_str(&self.expand_variable()?),
+                _ if ch == self.escape => text.extend(self.chars.next()),
                 _ => text.push(ch),
             }
             check_length(&text)?;
@@ -107,14 +108,14 @@ impl Expander<'_> {
         }
     }
 
-    fn heredoc(&mut self) -> Result<String, String> {
+    fn expand_heredoc(&mut self) -> Result<String, String> {
         let mut text = String::new();
-        while let Some(ch) = self.rest.next() {
+        while let Some(ch) = self.chars.next() {
             match ch {
-                '$' => text.push_str(&self.variable()?),
+                '$' => text.push_str(&self.expand_variable()?),
                 _ if ch == self.escape => {
                     let is_escapable = |next: &char| ['$', self.escape].contains(next);
-                    text.push(self.rest.next_if(is_escapable).unwrap_or(ch));
+                    text.push(self.chars.next_if(is_escapable).unwrap_or(ch));
                 }
                 _ => text.push(ch),
             }
@@ -123,8 +124,8 @@ impl Expander<'_> {
         Ok(text)
     }
 
-    fn single_quoted(&mut self, text: &mut String) -> Result<(), String> {
-        for ch in self.rest.by_ref() {
+    fn read_single_quoted(&mut self, text: &mut String) -> Result<(), String> {
+        for ch in self.chars.by_ref() {
             match ch {
                 '\'' => return Ok(()),
                 _ => text.push(ch),
@@ -133,15 +134,15 @@ impl Expander<'_> {
         Err("unexpected end of statement while looking for matching single-quote".to_owned())
     }
 
-    fn double_quoted(&mut self, text: &mut String) -> Result<(), String> {
-        while let Some(ch) = self.rest.next() {
+    fn read_double_quoted(&mut self, text: &mut String) -> Result<(), String> {
+        while let Some(ch) = self.chars.next() {
             match ch {
                 '"' => return Ok(()),
-                '$' => text.push_str(&self.variable()?),
+                '$' => text.push_str(&self.expand_variable()?),
                 _ if ch == self.escape => {
                     // The escape character is preserved before any other character.
                     let is_escapable = |next: &char| ['"', '$', self.escape].contains(next);
-                    text.push(self.rest.next_if(is_escapable).unwrap_or(ch));
+                    text.push(self.chars.next_if(is_escapable).unwrap_or(ch));
                 }
                 _ => text.push(ch),
             }
@@ -151,8 +152,8 @@ impl Expander<'_> {
     }
 
     /// Expands the variable reference following a `$`.
-    fn variable(&mut self) -> Result<String, String> {
-        if self.rest.next_if_eq(&'{').is_none() {
+    fn expand_variable(&mut self) -> Result<String, String> {
+        if self.chars.next_if_eq(&'{').is_none() {
             let name = self.parse_name();
             let value = (self.lookup)(&name).unwrap_or_default();
             self.budget.charge(value.len())?;
@@ -178,13 +179,13 @@ impl Expander<'_> {
 
     fn parse_name(&mut self) -> String {
         let is_name_char = |ch: &char| ch.is_ascii_alphanumeric() || *ch == '_';
-        let Some(first) = self.rest.next_if(is_name_char) else { return String::new() };
+        let Some(first) = self.chars.next_if(is_name_char) else { return String::new() };
         let mut name = first.to_string();
         let continues_name = |ch: &char| match first.is_ascii_digit() {
             true => ch.is_ascii_digit(),
             false => is_name_char(ch),
         };
-        while let Some(ch) = self.rest.next_if(continues_name) {
+        while let Some(ch) = self.chars.next_if(continues_name) {
             name.push(ch);
         }
         name
@@ -193,22 +194,22 @@ impl Expander<'_> {
     /// Parses the remainder of `${…}` and applies its modifier to `value`.
     fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
         let unsupported = |modifier| format!("unsupported modifier ({modifier}) in substitution");
-        let first = self.rest.next().ok_or("syntax error: missing '}'")?;
+        let first = self.chars.next().ok_or("syntax error: missing '}'")?;
         match first {
             '}' => Ok(value.unwrap_or_default()),
             ':' => {
-                let operator = self.rest.next().ok_or("syntax error: missing '}'")?;
+                let operator = self.chars.next().ok_or("syntax error: missing '}'")?;
                 let value = value.filter(|value| !value.is_empty());
                 self.apply_conditional(operator, name, value)
                     .unwrap_or_else(|| Err(unsupported(format!(":{operator}"))))
             }
             '#' | '%' => {
-                let is_longest = self.rest.next_if_eq(&first).is_some();
+                let is_longest = self.chars.next_if_eq(&first).is_some();
                 let pattern = self.expand_until(Some(&['}']))?;
                 trim_match(&value.unwrap_or_default(), &pattern, first == '#', is_longest)
             }
             '/' => {
-                let replace_all = self.rest.next_if_eq(&'/').is_some();
+                let replace_all = self.chars.next_if_eq(&'/').is_some();
                 let pattern = self.expand_until(Some(&['/']))?;
                 let replacement = self.expand_until(Some(&['}']))?;
                 replace(&value.unwrap_or_default(), &pattern, &replacement, replace_all)

@@ -45,16 +45,16 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let escape = parse_directives(text)?;
-    let mut rest = text.lines().enumerate();
+    let mut input = text.lines().enumerate();
     let mut lines = Vec::new();
-    while let Some((index, first)) = rest.next() {
+    while let Some((index, first)) = input.next() {
         let first = first.trim_start();
         if first.is_empty() || first.starts_with('#') {
             continue;
         }
         let (mut text, mut is_continued) = strip_continuation(first, escape);
         let mut last = index;
-        while is_continued && let Some((index, next)) = rest.next() {
+        while is_continued && let Some((index, next)) = input.next() {
             last = index;
             if next.trim().is_empty() || next.trim_start().starts_with('#') {
                 continue;
@@ -69,7 +69,7 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
             return Err(ParseError::new(index + 1, message));
         }
         for heredoc in &mut heredocs {
-            last = read_heredoc(heredoc, &mut rest).ok_or_else(|| {
+            last = read_heredoc(heredoc, &mut input).ok_or_else(|| {
                 ParseError::new(index + 1, format!("unterminated heredoc {}", heredoc.name))
             })?;
         }
@@ -158,10 +158,10 @@ fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
 /// Reads the heredoc content. Returns the line index of the delimiter, or `None` if the heredoc is unterminated.
 fn read_heredoc<'a>(
     heredoc: &mut Heredoc,
-    rest: &mut impl Iterator<Item = (usize, &'a str)>,
+    input: &mut impl Iterator<Item = (usize, &'a str)>,
 ) -> Option<usize> {
     let strips_tabs = heredoc.marker.contains("<<-");
-    for (index, line) in rest {
+    for (index, line) in input {
         let line = if strips_tabs { line.trim_start_matches('\t') } else { line };
         if line == heredoc.name {
             return Some(index);

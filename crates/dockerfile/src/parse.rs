@@ -312,11 +312,13 @@ fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
     let invalid = || format!("invalid --{name} '{text}': expected a duration such as 1m30s");
     let (mut total, mut rest) = (0.0, text);
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
-        let number: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        let unit =
-            rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |n| n + digits);
-        let seconds = match &rest[digits..unit] {
+        let number_end =
+            rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
+        let number: f64 = rest[..number_end].parse().map_err(|_| invalid())?;
+        let unit_end = rest[number_end..]
+            .find(|c: char| c.is_ascii_digit())
+            .map_or(rest.len(), |n| n + number_end);
+        let unit_seconds = match &rest[number_end..unit_end] {
             "h" => 3600.0,
             "m" => 60.0,
             "s" => 1.0,
@@ -325,8 +327,8 @@ fn parse_duration(name: &str, text: &str) -> Result<Duration, String> {
             "ns" => 1e-9,
             _ => return Err(invalid()),
         };
-        total += number * seconds;
-        rest = &rest[unit..];
+        total += number * unit_seconds;
+        rest = &rest[unit_end..];
     }
     match Duration::try_from_secs_f64(total) {
         Ok(duration) if duration.is_zero() || duration >= Duration::from_millis(1) => Ok(duration),

@@ -40,13 +40,13 @@ proptest! {
             Ok(file) => file,
         };
         let _ = file.plan(None, &lookup);
-        let mut before = 0;
+        let mut previous_end = 0;
         for step in file.stages.into_iter().flat_map(|stage| stage.steps) {
-            prop_assert!(before < step.lines.0 && step.lines.0 <= step.lines.1);
-            before = step.lines.1;
+            prop_assert!(previous_end < step.lines.0 && step.lines.0 <= step.lines.1);
+            previous_end = step.lines.1;
             let _ = step.instruction.expand(file.escape, &lookup);
         }
-        prop_assert!(before <= last);
+        prop_assert!(previous_end <= last);
     }
 
     #[test]

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use swarm_engine::image::RegistryAccess;
 use swarm_engine::{ContainerSpec, Engine, EngineConfig, EngineError, RemoveVolumes, Rootfs};
 
-const SERIAL: u32 = 50;
-const PARALLEL: usize = 100;
+const SERIAL_RUNS: u32 = 50;
+const PARALLEL_RUNS: usize = 100;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,30 +32,33 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     cycle(&engine, &rootfs).await?;
 
     let (started_at, cpu) = (Instant::now(), cpu_time());
-    for _ in 0..SERIAL {
+    for _ in 0..SERIAL_RUNS {
         cycle(&engine, &rootfs).await?;
     }
-    let wall = started_at.elapsed() / SERIAL;
-    println!("sequential: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL);
+    let wall = started_at.elapsed() / SERIAL_RUNS;
+    println!("sequential: {wall:?} wall, {:?} CPU each", (cpu_time() - cpu) / SERIAL_RUNS);
 
     let (started_at, cpu) = (Instant::now(), cpu_time());
-    let starts = (0..PARALLEL).map(|_| start(&engine, &rootfs, &["sleep", "1000"]));
+    let starts = (0..PARALLEL_RUNS).map(|_| start(&engine, &rootfs, &["sleep", "1000"]));
     let ids = futures::future::try_join_all(starts).await?;
-    println!("{PARALLEL} concurrent: {:?} until all are running", started_at.elapsed());
+    println!("{PARALLEL_RUNS} concurrent: {:?} until all are running", started_at.elapsed());
     let mut shims = Vec::new();
     for state in engine.list() {
-        shims.extend(state.pid.and_then(parent).and_then(pss));
+        shims.extend(state.pid.and_then(parent_pid).and_then(pss));
     }
     let mean = shims.iter().sum::<u64>() / shims.len().max(1) as u64;
     println!("idle shim: {mean} KiB PSS (mean of {})", shims.len());
     let started_at = Instant::now();
     let removals = ids.iter().map(|id| stop_and_remove(&engine, id));
     futures::future::try_join_all(removals).await?;
-    println!("{PARALLEL} concurrent: {:?} until all are removed", started_at.elapsed());
-    println!("{PARALLEL} concurrent: {:?} CPU each", (cpu_time() - cpu) / PARALLEL as u32);
+    println!("{PARALLEL_RUNS} concurrent: {:?} until all are removed", started_at.elapsed());
+    println!(
+        "{PARALLEL_RUNS} concurrent: {:?} CPU each",
+        (cpu_time() - cpu) / PARALLEL_RUNS as u32
+    );
     let single = start(&engine, &rootfs, &["sleep", "1000"]).await?;
-    let alone = engine.inspect(&single)?.pid.and_then(parent).and_then(pss);
-    println!("single idle shim: {} KiB PSS", alone.unwrap_or(0));
+    let single_pss = engine.inspect(&single)?.pid.and_then(parent_pid).and_then(pss);
+    println!("single idle shim: {} KiB PSS", single_pss.unwrap_or(0));
     stop_and_remove(&engine, &single).await?;
     Ok(())
 }
@@ -85,7 +88,7 @@ async fn start(engine: &Engine, rootfs: &Rootfs, args: &[&str]) -> Result<String
     let cmd = std::iter::once("/bin/busybox").chain(args.iter().copied());
     let cmd = cmd.map(str::to_owned).collect();
     let spec = ContainerSpec { cmd, ..ContainerSpec::default() };
-    let container = engine.create_on(spec, rootfs.clone()).await?;
+    let container = engine.create_with_rootfs(spec, rootfs.clone()).await?;
     engine.start(&container.id).await?;
     Ok(container.id)
 }
@@ -110,16 +113,16 @@ fn cpu_time() -> Duration {
     rusage(libc::RUSAGE_SELF) + rusage(libc::RUSAGE_CHILDREN)
 }
 
-fn parent(pid: i32) -> Option<i32> {
-    field(Path::new(&format!("/proc/{pid}/status")), "PPid:").map(|pid| pid as i32)
+fn parent_pid(pid: i32) -> Option<i32> {
+    read_proc_field(Path::new(&format!("/proc/{pid}/status")), "PPid:").map(|pid| pid as i32)
 }
 
 /// Returns the proportional set size in KiB.
 fn pss(pid: i32) -> Option<u64> {
-    field(Path::new(&format!("/proc/{pid}/smaps_rollup")), "Pss:")
+    read_proc_field(Path::new(&format!("/proc/{pid}/smaps_rollup")), "Pss:")
 }
 
-fn field(path: &Path, name: &str) -> Option<u64> {
+fn read_proc_field(path: &Path, name: &str) -> Option<u64> {
     let text = std::fs::read_to_string(path).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()

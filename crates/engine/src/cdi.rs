@@ -73,8 +73,8 @@ impl Registry {
             paths.sort();
             let mut dir_names = BTreeSet::new();
             for path in paths {
-                let name = path.extension().and_then(|name| name.to_str());
-                let Some(format @ ("json" | "yaml")) = name else { continue };
+                let extension = path.extension().and_then(|extension| extension.to_str());
+                let Some(format @ ("json" | "yaml")) = extension else { continue };
                 match read_spec(&path, format) {
                     Ok(file) => registry.add(file, &mut dir_names),
                     Err(reason) => registry.errors.push(format!("{}: {reason}", path.display())),
@@ -109,8 +109,8 @@ impl Registry {
         let mut edits = Edits::default();
         let mut used = BTreeSet::new();
         for (file, device) in names.iter().filter_map(location) {
-            let common = used.insert(file).then(|| self.files[file].common());
-            for spec_edits in common.into_iter().chain([self.files[file].device(device)]) {
+            let common = used.insert(file).then(|| self.files[file].common_edits());
+            for spec_edits in common.into_iter().chain([self.files[file].device_edits(device)]) {
                 edits.add(spec_edits)?;
             }
         }

@@ -60,7 +60,7 @@ pub fn prepare(cgroup: &str) -> Result<(), SubtreeError> {
 }
 
 /// Returns the cgroup of the process that copies the files of a stopped container.
-pub fn file_helper(cgroup: &str) -> String {
+pub fn file_helper_cgroup(cgroup: &str) -> String {
     format!("{cgroup}-files")
 }
 

@@ -20,7 +20,7 @@ pub async fn scan_permit() -> Option<SemaphorePermit<'static>> {
 
 /// Returns the disk space in bytes used by all files under `dir` on the same filesystem. As in Docker, directories
 /// themselves are not counted. Concurrently removed files are skipped. Performs blocking I/O.
-pub fn size_of(dir: &Path) -> io::Result<u64> {
+pub fn dir_size(dir: &Path) -> io::Result<u64> {
     let device = std::fs::symlink_metadata(dir)?.dev();
     let (mut total, mut inodes) = (0, HashSet::new());
     let mut dirs = vec![dir.to_owned()];
@@ -57,12 +57,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let subdir = dir.path().join("below");
         std::fs::create_dir(&subdir).unwrap();
-        assert_eq!(size_of(dir.path()).unwrap(), 0);
+        assert_eq!(dir_size(dir.path()).unwrap(), 0);
         std::fs::write(subdir.join("a"), vec![1; 100_000]).unwrap();
-        let before = size_of(dir.path()).unwrap();
+        let before = dir_size(dir.path()).unwrap();
         assert!(before >= 100_000, "{before}");
         std::fs::hard_link(subdir.join("a"), dir.path().join("b")).unwrap();
-        assert_eq!(size_of(dir.path()).unwrap(), before);
-        assert!(size_of(&dir.path().join("none")).is_err());
+        assert_eq!(dir_size(dir.path()).unwrap(), before);
+        assert!(dir_size(&dir.path().join("none")).is_err());
     }
 }

@@ -31,7 +31,7 @@ pub use create::Rootfs;
 pub use events::{ContainerAction, ContainerEvent};
 pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use lifecycle::STOP_GRACE;
-pub use resolve::{DEFAULT_PATH, signal};
+pub use resolve::{DEFAULT_PATH, parse_signal};
 pub use usage::{Counters, Sample, Traffic, read_traffic};
 pub use wait::Condition;
 
@@ -200,10 +200,10 @@ impl Engine {
                 .await
                 .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
-        let group = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
+        let cgroup = format!("/{}/any", config.cgroup_parent.trim_matches('/'));
         // Do this early because it may move the daemon to another cgroup. On failure, the engine still opens but rejects
         // new containers with the same error.
-        if let Err(error) = blocking(move || Ok(crate::cgroup::prepare(&group)?)).await {
+        if let Err(error) = blocking(move || Ok(crate::cgroup::prepare(&cgroup)?)).await {
             tracing::warn!(%error, "failed to prepare cgroups; containers cannot be started");
         }
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
@@ -280,14 +280,14 @@ impl Engine {
 
     /// Returns the binary for new shims. The first call performs blocking I/O.
     fn shim(&self) -> Result<Arc<ShimBinary>, EngineError> {
-        let mut copy = self.inner.shim.lock();
-        if let Some(binary) = &*copy {
+        let mut cached = self.inner.shim.lock();
+        if let Some(binary) = &*cached {
             return Ok(binary.clone());
         }
         let path = &self.inner.config.shim;
         let binary = ShimBinary::copy_from(path)
             .map_err(EngineError::io(format!("copy the shim {}", path.display())))?;
-        Ok(copy.insert(Arc::new(binary)).clone())
+        Ok(cached.insert(Arc::new(binary)).clone())
     }
 
     /// Returns the container's persistent directory.

@@ -62,14 +62,14 @@ use self::manifest::{Descriptor, Document, Manifest};
 use self::names::Names;
 
 pub use self::archive::LoadedImage;
-pub(crate) use self::blobs::MAX_BLOB;
+pub(crate) use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};
 pub use self::gc::GcCandidate;
 pub use self::index::IndexEntrySpec;
-pub use self::json::MAX_JSON;
+pub use self::json::MAX_JSON_SIZE;
 pub use self::lease::{ImageParts, LayerLease};
 pub use self::manifest::{Image, Layer, Platform};
 pub use self::new_image::{NewImage, Origin};
@@ -199,21 +199,21 @@ impl ImageStore {
     }
 
     /// Adds the tag `new` to an image, removing it from any image that currently has it.
-    pub async fn tag(&self, name: &str, new: &str) -> Result<()> {
-        let reference = Reference::parse(new)?;
+    pub async fn tag(&self, name: &str, new_tag: &str) -> Result<()> {
+        let reference = Reference::parse(new_tag)?;
         if reference.digest.is_some() {
             let reason = "a tag cannot contain a digest".to_owned();
-            return Err(ImageError::InvalidReference { reference: new.to_owned(), reason });
+            return Err(ImageError::InvalidReference { reference: new_tag.to_owned(), reason });
         }
         let name = name.to_owned();
         self.with_catalog_lock(move |inner| {
             let before = inner.catalog.records();
             let mut records = before.as_ref().clone();
-            let (list, new) = (records.index_digest(&name).cloned(), reference.familiar());
+            let (index_digest, tag) = (records.index_digest(&name).cloned(), reference.familiar());
             // Existing tags are preserved.
-            let record = Record { tags: [new.clone()].into(), ..records.find(&name)?.clone() };
+            let record = Record { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
-            records.lists.extend(list.map(|list| (new, list)));
+            records.lists.extend(index_digest.map(|list| (tag, list)));
             let orphaned = inner.orphaned_index_blobs(&before, &records);
             inner.catalog.publish(records)?;
             inner.remove_unreferenced(&orphaned)
@@ -223,30 +223,30 @@ impl ImageStore {
 
     /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. An upper
     /// directory should have the owner and mode of the first directory.
-    pub async fn unpacked(&self, image: &Image) -> Result<Vec<PathBuf>> {
-        self.unpacked_layers(&image.layers).await
+    pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
+        self.unpack_layers(&image.layers).await
     }
 
     /// Like [`Self::unpacked`], for layers (lowest first) that may not belong to an image yet.
-    pub async fn unpacked_layers(&self, layers: &[Layer]) -> Result<Vec<PathBuf>> {
+    pub async fn unpack_layers(&self, layers: &[Layer]) -> Result<Vec<PathBuf>> {
         if layers.is_empty() {
-            return self.with_inner(|inner| Ok(vec![inner.layers.empty()?])).await;
+            return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
         }
         let unpacked: Vec<_> =
-            layers.iter().rev().map(|layer| self.unpacked_layer(layer, layers)).collect();
+            layers.iter().rev().map(|layer| self.unpack_layer(layer, layers)).collect();
         stream::iter(unpacked).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
     }
 
     /// Returns the directory of `layer`, unpacking it if necessary.
-    async fn unpacked_layer(&self, layer: &Layer, all: &[Layer]) -> Result<PathBuf> {
+    async fn unpack_layer(&self, layer: &Layer, image_layers: &[Layer]) -> Result<PathBuf> {
         let path = self.inner.layers.path(&layer.chain_id)?;
         if !tokio::fs::try_exists(&path).await.unwrap_or(false) {
             // The closure holds the lock so that it is not released if the caller is canceled.
             let lock = self.inner.layers.locks.lock(&layer.chain_id).await;
-            let (layer, all) = (layer.clone(), all.to_owned());
+            let (layer, image_layers) = (layer.clone(), image_layers.to_owned());
             self.with_inner(move |inner| {
                 let _lock = lock;
-                inner.layers.unpack(&inner.blobs, &all, &layer)
+                inner.layers.unpack(&inner.blobs, &image_layers, &layer)
             })
             .await?;
         }
@@ -294,7 +294,7 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<Image> {
         let reference = Reference::parse(name)?;
-        let names = Names::from_reference(&reference, digest).restricted(restriction);
+        let names = Names::from_reference(&reference, digest).with_restriction(restriction);
         let (digest, requested) = (digest.to_owned(), names.clone());
         let image = self
             .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
@@ -309,7 +309,7 @@ impl ImageStore {
         // Lease the layers because no record references them yet.
         let lease = self.lease();
         lease.add(&image.layers);
-        let unpacked = self.unpacked(image).await;
+        let unpacked = self.layer_dirs(image).await;
         let (digest, id) = (image.digest.clone(), image.id.clone());
         self.with_catalog_lock(move |inner| {
             drop(lease);
@@ -419,7 +419,7 @@ impl Inner {
             return Err(missing(digest));
         }
         let manifest = self.manifest(digest)?;
-        if let Some(blob) = self.blobs.missing(&manifest) {
+        if let Some(blob) = self.blobs.find_missing(&manifest) {
             return Err(missing(blob));
         }
         if let Some(blob) = self.blobs.find_size_mismatch(&manifest) {

@@ -13,9 +13,9 @@ use std::rc::Rc;
 
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat, readlinkat};
 
-const LOOKUP: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+const LOOKUP_FLAGS: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// `NONBLOCK` keeps a lease on the file from blocking the reader.
-const READ: OFlags =
+const READ_FLAGS: OFlags =
     OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
 /// An `O_PATH` file descriptor and the metadata of its file.
@@ -33,12 +33,12 @@ impl Inode {
 
     /// Looks up `path` without following a symlink in its last component, like lstat(2).
     pub fn lookup(path: &Path) -> io::Result<Self> {
-        Self::new(openat(CWD, path, LOOKUP | OFlags::NOFOLLOW, Mode::empty())?)
+        Self::new(openat(CWD, path, LOOKUP_FLAGS | OFlags::NOFOLLOW, Mode::empty())?)
     }
 
     /// Looks up `path` and follows symlinks, like stat(2).
     pub fn follow(path: &Path) -> io::Result<Self> {
-        Self::new(openat(CWD, path, LOOKUP, Mode::empty())?)
+        Self::new(openat(CWD, path, LOOKUP_FLAGS, Mode::empty())?)
     }
 
     /// Returns the metadata at the time of the lookup.
@@ -49,12 +49,12 @@ impl Inode {
     /// Opens a regular file or a directory for reading. Returns an error for all other file types.
     pub fn open(&self) -> io::Result<File> {
         if self.metadata.is_dir() {
-            return Ok(openat(self, ".", READ | OFlags::DIRECTORY, Mode::empty())?.into());
+            return Ok(openat(self, ".", READ_FLAGS | OFlags::DIRECTORY, Mode::empty())?.into());
         }
         if !self.metadata.is_file() {
             return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
         }
-        match openat(CWD, descriptor_path(self), READ, Mode::empty()) {
+        match openat(CWD, descriptor_path(self), READ_FLAGS, Mode::empty()) {
             Ok(file) => Ok(file.into()),
             // The file itself exists, so callers must not treat this as a deleted file.
             Err(rustix::io::Errno::NOENT) => Err(io::Error::other("/proc is not mounted")),
@@ -86,7 +86,7 @@ impl Inode {
         };
         enter(self, name, &mut pending)?;
         while let Some((parent, entry)) = pending.pop() {
-            match openat(&parent.0, &entry, LOOKUP | OFlags::NOFOLLOW, Mode::empty()) {
+            match openat(&parent.0, &entry, LOOKUP_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
                 Err(rustix::io::Errno::NOENT) => {}
                 result => enter(Self::new(result?)?, parent.1.join(entry), &mut pending)?,
             }

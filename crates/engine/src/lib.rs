@@ -25,11 +25,11 @@ pub mod volume;
 pub mod wire;
 
 pub use diff::{Change, ChangeKind};
-pub use disk_usage::size_of;
+pub use disk_usage::dir_size;
 pub use engine::{
     Attachment, Condition, ContainerAction, ContainerEvent, Counters, DEFAULT_PATH, Engine,
     EngineConfig, Output, Rootfs, STOP_GRACE, Sample, Session, SessionEvent, SessionInput,
-    SessionTerminal, Traffic, read_traffic, signal,
+    SessionTerminal, Traffic, parse_signal, read_traffic,
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};

@@ -95,8 +95,8 @@ pub const SHM_SIZE: u64 = 64 << 20;
 
 /// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every capability.
 pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
-    let add = canonical(add)?;
-    let drop = canonical(drop)?;
+    let add = normalize_names(add)?;
+    let drop = normalize_names(drop)?;
     let all_added = add.iter().any(|name| name == "ALL");
     let all_dropped = drop.iter().any(|name| name == "ALL");
     let granted = ALL_CAPABILITIES.iter().filter(|name| {
@@ -123,7 +123,7 @@ fn permitted_mask() -> u64 {
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
 }
 
-fn canonical(names: &[String]) -> Result<Vec<String>, String> {
+fn normalize_names(names: &[String]) -> Result<Vec<String>, String> {
     names
         .iter()
         .map(|name| {

@@ -122,7 +122,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     let listener =
         UnixListener::bind(file::SOCKET).map_err(|e| format!("failed to bind shim socket: {e}"))?;
     listener.set_nonblocking(true).map_err(|e| format!("failed to configure shim socket: {e}"))?;
-    let (inside, outside) = Streams::open(arguments.streams)?;
+    let (child_stdio, parent_streams) = Streams::open(arguments.streams)?;
     let (status_read, status_write) = pipe()?;
     let (result_read, result_write) = pipe()?;
     let notifier =
@@ -133,14 +133,14 @@ fn run(arguments: &Arguments) -> Result<(), String> {
             let status = setup::Status { read: status_read, write: status_write };
             let (dir, run) = (&arguments.dir, &arguments.run);
             let host = (&shared, host);
-            let report = setup::build(dir, run, inside, status, &notifier.registration, host);
+            let report = setup::build(dir, run, child_stdio, status, &notifier.registration, host);
             let line = serde_json::to_vec(&report).unwrap_or_default();
             let _ = File::from(result_write).write_all(&line);
             status::exit(0);
         }
         ForkResult::Parent { child } => child,
     };
-    drop((inside, status_write, result_write, shared, host));
+    drop((child_stdio, status_write, result_write, shared, host));
     crate::cgroup::prepare_migration();
     let report = setup_report(result_read, child);
     let pid = match report {
@@ -150,7 +150,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
             return Ok(());
         }
     };
-    let streams = outside.finish()?;
+    let streams = parent_streams.finish()?;
     let pid_file = std::path::Path::new(file::PID);
     let _ = swarm_disk::with_reserve(pid_file, || std::fs::write(pid_file, pid.to_string()));
     send_report(&report);

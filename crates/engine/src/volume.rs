@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use self::device::Device;
-use crate::disk_usage::{scan_permit, size_of};
+use crate::disk_usage::{dir_size, scan_permit};
 use crate::{EngineError, removal};
 
 /// Maximum length of a volume name, which is the file name limit.
@@ -177,7 +177,7 @@ impl VolumeStore {
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            size_of(&content).map_err(EngineError::io("compute volume size"))
+            dir_size(&content).map_err(EngineError::io("compute volume size"))
         })
         .await
     }
@@ -353,9 +353,9 @@ fn finish_removals(root: &Path) -> std::io::Result<()> {
 /// Validates a volume name.
 pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     let mut chars = name.chars();
-    let first = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
-    let rest = chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
-    if first && rest && name.len() <= MAX_NAME_LEN {
+    let is_first_valid = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
+    let is_rest_valid = chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
+    if is_first_valid && is_rest_valid && name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
     let reason =
@@ -463,9 +463,9 @@ mod tests {
             store.ensure(name, labels.clone(), BTreeMap::new(), false).unwrap()
         };
         fs::write(create(&store, "old").mountpoint.join("file"), "kept").unwrap();
-        let cuts = swarm_disk::PowerCutRecorder::record(&store.root, copies.path());
+        let recorder = swarm_disk::PowerCutRecorder::record(&store.root, copies.path());
         create(&store, "new");
-        let copies = cuts.finish().unwrap();
+        let copies = recorder.finish().unwrap();
         assert!(copies.len() >= 4, "{copies:?}");
         for copy in copies {
             let store = VolumeStore::open(copy).unwrap();

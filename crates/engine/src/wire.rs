@@ -63,9 +63,9 @@ pub enum FileAction {
 }
 
 /// Exit code of a [`FileAction`] if the path does not exist.
-pub const NO_FILE: i32 = 2;
+pub const EXIT_NOT_FOUND: i32 = 2;
 /// Exit code of a [`FileAction`] that would write to a read-only mount.
-pub const READ_ONLY: i32 = 3;
+pub const EXIT_READ_ONLY: i32 = 3;
 
 /// Metadata of a file or directory in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,13 +135,13 @@ pub enum Kind {
     /// A [`ShimState`] as JSON.
     State = 4,
     /// Stderr output of the container.
-    Errors = 5,
+    Stderr = 5,
 }
 
 impl Kind {
     /// Decodes a frame kind, or returns `None` if it is unknown.
     pub fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Ok, Self::Error, Self::Output, Self::Exit, Self::State, Self::Errors]
+        [Self::Ok, Self::Error, Self::Output, Self::Exit, Self::State, Self::Stderr]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }

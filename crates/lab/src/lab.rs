@@ -41,7 +41,7 @@ pub struct HostStatus {
     /// Daemon state.
     pub state: HostState,
     /// Whether the host's link is down.
-    pub cut: bool,
+    pub is_link_down: bool,
 }
 
 /// Handle to a lab. Holds no open files.
@@ -73,25 +73,25 @@ impl Lab {
 
     /// Returns the machine's address on the lab subnet, which is reachable from the hosts.
     pub fn machine_address(&self) -> Ipv4Addr {
-        subnet::machine(&self.record.subnet)
+        subnet::machine_address(&self.record.subnet)
     }
 
     /// Returns the configured hosts in creation order.
-    pub fn nodes(&self) -> &[HostRecord] {
+    pub fn hosts(&self) -> &[HostRecord] {
         &self.record.hosts
     }
 
     /// Returns the current status of all hosts.
     pub fn status(&self) -> Result<Vec<HostStatus>, LabError> {
         let connected = if mounts::is_pin(&self.layout.switch_pin()) {
-            network::connected(&self.layout)?
+            network::connected_hosts(&self.layout)?
         } else {
             Default::default()
         };
         let status = |host: &HostRecord| HostStatus {
             host: host.clone(),
             state: self.state(&host.name),
-            cut: !connected.contains(&host.name),
+            is_link_down: !connected.contains(&host.name),
         };
         Ok(self.record.hosts.iter().map(status).collect())
     }
@@ -110,7 +110,7 @@ impl Lab {
     }
 
     /// Returns the `SWARM_HOST` value (`unix:///…`) for a host.
-    pub fn env(&self, host: &str) -> Result<String, LabError> {
+    pub fn socket_url(&self, host: &str) -> Result<String, LabError> {
         Ok(format!("unix://{}", self.socket(host)?.display()))
     }
 
@@ -190,7 +190,7 @@ impl Lab {
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
         let guard = self.lock_host(host)?.1;
         let net = self.record.subnet;
-        let hosts = subnet::hosts(&net);
+        let hosts = subnet::host_range(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
         if let Some(owner) = owner {
             let message = format!("address {address} is already in use by host {}", owner.name);

@@ -105,7 +105,7 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
     }
     // Always run these steps, because a previous attempt may have been interrupted.
     run(netns_command(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
-    let address = format!("{}/{}", subnet::machine(net), net.prefix_len());
+    let address = format!("{}/{}", subnet::machine_address(net), net.prefix_len());
     let batch = format!("address replace {address} dev {link}\nlink set {link} up\n");
     run(Command::new("ip").args(["-batch", "-"]), &batch).map(drop)
 }
@@ -185,7 +185,7 @@ pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
 }
 
 /// Returns the names of the hosts with an enabled link.
-pub(crate) fn connected(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
+pub(crate) fn connected_hosts(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
     let ports = ports(layout)?;
     Ok(ports.into_iter().filter(Link::is_up).map(|port| port.ifname).collect())
 }

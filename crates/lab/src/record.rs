@@ -120,8 +120,8 @@ impl Record {
 
 fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
     let (letter, address) = match role {
-        Role::Manager => ('m', subnet::manager(subnet, index)),
-        Role::Worker => ('w', subnet::worker(subnet, index)),
+        Role::Manager => ('m', subnet::manager_address(subnet, index)),
+        Role::Worker => ('w', subnet::worker_address(subnet, index)),
     };
     HostRecord { name: format!("{letter}{}", u16::from(index) + 1), role, address }
 }
@@ -129,8 +129,8 @@ fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
 /// Validates that `name` is safe to use in paths and cgroup names.
 pub(crate) fn validate_name(name: &str) -> Result<(), LabError> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let has_valid_length = !name.is_empty() && name.len() <= MAX_NAME_LEN && !name.starts_with('-');
-    if has_valid_length && name.chars().all(allowed) {
+    let has_valid_shape = !name.is_empty() && name.len() <= MAX_NAME_LEN && !name.starts_with('-');
+    if has_valid_shape && name.chars().all(allowed) {
         return Ok(());
     }
     Err(LabError::Invalid(format!(

@@ -36,22 +36,22 @@ pub(crate) fn overlaps(a: &Ipv4Net, b: &Ipv4Net) -> bool {
 }
 
 /// Returns the machine's address on the bridge.
-pub(crate) fn machine(subnet: &Ipv4Net) -> Ipv4Addr {
+pub(crate) fn machine_address(subnet: &Ipv4Net) -> Ipv4Addr {
     nth_address(subnet, 1)
 }
 
 /// Returns the address of the manager at the zero-based `index`, which must be less than [`MAX_MANAGERS`].
-pub(crate) fn manager(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
+pub(crate) fn manager_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_MANAGER + index)
 }
 
 /// Returns the address of the worker at the zero-based `index`, which must be less than [`MAX_WORKERS`].
-pub(crate) fn worker(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
+pub(crate) fn worker_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_WORKER + index)
 }
 
 /// Returns the range of valid host addresses.
-pub(crate) fn hosts(subnet: &Ipv4Net) -> std::ops::RangeInclusive<Ipv4Addr> {
+pub(crate) fn host_range(subnet: &Ipv4Net) -> std::ops::RangeInclusive<Ipv4Addr> {
     nth_address(subnet, FIRST_MANAGER)..=nth_address(subnet, 253)
 }
 
@@ -87,9 +87,9 @@ mod tests {
     #[test]
     fn address_ranges_do_not_overlap() {
         let subnet = net("198.18.4.0/24");
-        assert_eq!(machine(&subnet), Ipv4Addr::new(198, 18, 4, 1));
-        assert_eq!(manager(&subnet, MAX_MANAGERS - 1), Ipv4Addr::new(198, 18, 4, 100));
-        assert_eq!(worker(&subnet, 0), Ipv4Addr::new(198, 18, 4, 101));
-        assert_eq!(worker(&subnet, MAX_WORKERS - 1), Ipv4Addr::new(198, 18, 4, 253));
+        assert_eq!(machine_address(&subnet), Ipv4Addr::new(198, 18, 4, 1));
+        assert_eq!(manager_address(&subnet, MAX_MANAGERS - 1), Ipv4Addr::new(198, 18, 4, 100));
+        assert_eq!(worker_address(&subnet, 0), Ipv4Addr::new(198, 18, 4, 101));
+        assert_eq!(worker_address(&subnet, MAX_WORKERS - 1), Ipv4Addr::new(198, 18, 4, 253));
     }
 }

@@ -179,7 +179,7 @@ async fn wait_for_assigned(store: &Store, number: usize, replicas: usize) -> Ben
     let assigned = async {
         loop {
             let (view, service_id) = (store.view(), id("service", number));
-            let tasks = view.tasks_of_service(&service_id);
+            let tasks = view.tasks_by_service(&service_id);
             if tasks.filter(|t| t.state() >= TaskState::Assigned).count() >= replicas {
                 return;
             }

@@ -232,7 +232,8 @@ mod tests {
         recorder.record(event("ci", "create_service"));
         (0..5000).for_each(|_| recorder.record(event("eve", "remove_service")));
         let (events, dropped) = recorder.take_batch();
-        let actual: Vec<_> = events.iter().map(|d| (d.user.as_str(), d.count)).collect();
+        let actual: Vec<_> =
+            events.iter().map(|event| (event.user.as_str(), event.count)).collect();
         assert_eq!((actual, dropped), (vec![("ci", 0), ("eve", 5000)], 0));
     }
 

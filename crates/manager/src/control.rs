@@ -66,7 +66,7 @@ macro_rules! control {
             ) -> Result<Response<$response>, Status> {
                 let context = self.context.for_request(stringify!($call), &request)?;
                 swarm_api::audit::set_object(&request, |message| {
-                    audit_resource::of(message, &context.store.view()).unwrap_or_default()
+                    audit_resource::describe(message, &context.store.view()).unwrap_or_default()
                 });
                 let response = $($verb)::+(&context, request.into_inner()).await;
                 let mut response = response.map_err(Status::from)?;

@@ -50,9 +50,9 @@ use register::Heartbeat;
 use session::{Session, Sessions};
 use status::Report;
 
-pub use assignments::{Key, assignments_of};
+pub use assignments::{Key, node_assignments};
 #[cfg(test)]
-pub(crate) use endpoint::endpoints_of;
+pub(crate) use endpoint::service_endpoints;
 pub(crate) use status::record;
 
 /// Error message for a stale session, which causes the agent to register again.
@@ -153,7 +153,7 @@ impl Dispatcher {
         self.shared.usage.clone()
     }
 
-    fn session_of<T>(
+    fn find_session<T>(
         &self,
         request: &Request<T>,
         session_id: &str,
@@ -215,7 +215,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
-        let session = self.session_of(&request, &request.get_ref().session_id)?;
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
         let view = self.shared.store.view();
         session.extend(liveness::grace(&view));
         register::revive(&self.shared, &session).await?;
@@ -256,11 +256,11 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<UpdateTaskStatusRequest>,
     ) -> Result<Response<UpdateTaskStatusResponse>, Status> {
-        let session = self.session_of(&request, &request.get_ref().session_id)?;
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
         let node_id = session.node_id.clone();
         let mut updates = request.into_inner().updates;
         let mut rejected = self.reject_foreign(&node_id, &mut updates);
-        let (done, written) = oneshot::channel();
+        let (done, write_result) = oneshot::channel();
         let report = Report { node_id, updates, done };
         let term_expired =
             || Status::from(ApiError::Unavailable("the leader's term is over".into()));
@@ -272,7 +272,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             }
             error => ApiError::Store(error).into(),
         };
-        rejected.extend(written.await.map_err(|_| term_expired())?.map_err(write_error)?);
+        rejected.extend(write_result.await.map_err(|_| term_expired())?.map_err(write_error)?);
         Ok(Response::new(UpdateTaskStatusResponse { rejected }))
     }
 
@@ -280,7 +280,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
-        let session = self.session_of(&request, &request.get_ref().session_id)?;
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
         let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         let shared = &self.shared;
         let replaced = session.replace_stream();
@@ -293,7 +293,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<NetworksAppliedRequest>,
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
-        let session = self.session_of(&request, &request.get_ref().session_id)?;
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
         session.record_applied(request.into_inner().version);
         Ok(Response::new(NetworksAppliedResponse {}))
     }
@@ -302,7 +302,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<AwaitDrainedRequest>,
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
-        let session = self.session_of(&request, &request.get_ref().session_id)?;
+        let session = self.find_session(&request, &request.get_ref().session_id)?;
         tokio::select! {
             () = drain::wait_drained(&self.shared, &session.node_id, request.get_ref()) => {}
             () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),

@@ -60,7 +60,7 @@ pub struct ManagerConfig {
     /// Wall clock.
     pub clock: Clock,
     /// Current addresses of managers that have moved. Shared with the [`crate::raft::discovery`] RPC handler.
-    pub book: AddressBook,
+    pub address_book: AddressBook,
     /// Key and snapshot storage. `None` disables both.
     pub storage: Option<NodeStorage>,
 }
@@ -161,7 +161,7 @@ impl Manager {
     /// this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
-        let peers = || Peers::new(config.credentials.clone(), config.book.clone());
+        let peers = || Peers::new(config.credentials.clone(), config.address_book.clone());
         let failures = PeerFailures::default();
         let transport = PeerTransport::new(peers(), failures.clone());
         let replica = ReplicaConfig::new(
@@ -186,7 +186,7 @@ impl Manager {
             peers: peers(),
             announcer: Announcer {
                 credentials: config.credentials.clone(),
-                book: config.book.clone(),
+                address_book: config.address_book.clone(),
                 advertise_addr: config.advertise_addr,
             },
             remotes: Remotes::new(remotes),
@@ -220,7 +220,7 @@ impl Manager {
         manager.supervise("audit forwarder", manager.until_cancelled(forwarder.run()));
         let limits = log_limits::run(manager.0.replica.clone());
         manager.supervise("log limits", manager.until_cancelled(limits));
-        manager.sync_address_book(config.book);
+        manager.sync_address_book(config.address_book);
         manager.spawn_term_runner(seed, leader_state);
         if !needs_join {
             manager.bootstrap().await?;
@@ -230,14 +230,14 @@ impl Manager {
     }
 
     /// Keeps the address book in sync with the Raft membership.
-    fn sync_address_book(&self, book: AddressBook) {
+    fn sync_address_book(&self, address_book: AddressBook) {
         let (mut group, cancel) = (self.0.replica.group(), self.0.cancel.clone());
         self.supervise("address book", async move {
             loop {
                 let members = group.borrow_and_update().clone();
                 // The list is empty until this manager has joined.
                 if !members.is_empty() {
-                    book.sync(&members);
+                    address_book.sync(&members);
                 }
                 match cancel.run_until_cancelled(group.changed()).await {
                     Some(Ok(())) => {}
@@ -304,9 +304,9 @@ impl Manager {
 
     fn spawn_storage_tasks(&self, storage: NodeStorage) {
         let (replica, clock) = (self.0.replica.clone(), self.0.clock.clone());
-        let sealed = Arc::new(replica.clone());
+        let encrypted_store = Arc::new(replica.clone());
         let cancel = self.0.cancel.child_token();
-        let keys = cluster_keys::run(replica.store(), storage.key_store, sealed, cancel);
+        let keys = cluster_keys::run(replica.store(), storage.key_store, encrypted_store, cancel);
         self.supervise("key store", keys);
         let backup = Backup { replica, clock, dir: storage.snapshots };
         self.supervise("automatic snapshots", backup.run(self.0.cancel.child_token()));
@@ -387,7 +387,7 @@ impl Manager {
             return Err(tonic::Status::permission_denied("only managers can announce an address"));
         };
         let is_member = self.0.replica.group().borrow().iter().any(|m| m.node_id == *node_id);
-        if is_member && self.0.announcer.book.record(node_id, addr) {
+        if is_member && self.0.announcer.address_book.record(node_id, addr) {
             tracing::info!(manager = node_id, addr, "manager address changed");
         }
         Ok(())
@@ -408,7 +408,7 @@ impl Manager {
     pub fn managers(&self) -> Vec<(String, String)> {
         let group = self.0.replica.group().borrow().clone();
         let id_and_addr = |m: Member| {
-            let addr = self.0.announcer.book.address(&m);
+            let addr = self.0.announcer.address_book.address(&m);
             (m.node_id, addr)
         };
         group.into_iter().map(id_and_addr).collect()

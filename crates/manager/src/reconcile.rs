@@ -82,9 +82,10 @@ fn decide_in_scope(
     if scope.full || scope.networks || !nodes.is_empty() {
         allocate::release_networks(pass);
     }
-    let visited = || wakes.keys().filter_map(|id| pass.service(id));
-    let blocked = visited().filter(|s| depends_on::is_blocked(s)).map(|s| s.id.clone()).collect();
-    let settled = visited().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
+    let reconciled = || wakes.keys().filter_map(|id| pass.service(id));
+    let blocked =
+        reconciled().filter(|s| depends_on::is_blocked(s)).map(|s| s.id.clone()).collect();
+    let settled = reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
     Plan { wakes, waiting, blocked, settled, postponed, ..Plan::from_pass(owned) }
 }
 

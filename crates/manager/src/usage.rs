@@ -67,11 +67,11 @@ impl UsageRecords {
         node: UsageSample,
         tasks: Vec<TaskUsage>,
     ) {
-        let if_assigned = |usage: TaskUsage| {
+        let assigned_usage = |usage: TaskUsage| {
             let task = view.get::<Task>(&usage.task_id).filter(|task| task.node_id == node_id)?;
             Some((task.id.clone(), (task.service_id.clone(), usage)))
         };
-        let tasks = tasks.into_iter().filter_map(if_assigned).collect();
+        let tasks = tasks.into_iter().filter_map(assigned_usage).collect();
         let node = UsageSample { timestamp: Some(from_nanos(now)), ..node };
         let report =
             NodeReport { expires_at: Instant::now() + period(view) * EXPIRY_PERIODS, node, tasks };
@@ -90,14 +90,13 @@ impl UsageRecords {
     /// Appends the current usage to the histories and drops expired reports and deleted objects.
     fn record(&self, view: &View, now: i64) {
         let mut records = self.0.lock();
-        let Records { reports: report, services, node_histories, service_histories } =
-            &mut *records;
+        let Records { reports, services, node_histories, service_histories } = &mut *records;
         let instant = Instant::now();
-        report.retain(|id, report| report.expires_at > instant && view.get::<Node>(id).is_some());
-        *services = sums(report.values().map(Arc::as_ref), now);
+        reports.retain(|id, report| report.expires_at > instant && view.get::<Node>(id).is_some());
+        *services = sum_by_service(reports.values().map(Arc::as_ref), now);
         node_histories.retain(|id, _| view.get::<Node>(id).is_some());
         service_histories.retain(|id, _| view.get::<Service>(id).is_some());
-        for (id, report) in report {
+        for (id, report) in reports {
             push(node_histories, id, &report.node);
         }
         for (id, sum) in services {
@@ -152,7 +151,7 @@ fn task_sample(usage: &TaskUsage) -> UsageSample {
 }
 
 /// Sums task usage by service.
-fn sums<'a>(
+fn sum_by_service<'a>(
     reports: impl Iterator<Item = &'a NodeReport>,
     now: i64,
 ) -> BTreeMap<String, UsageSample> {

@@ -22,7 +22,7 @@ impl ClusterNetworks for ClusterAttachments {
         let attachments = self.0.clone();
         Box::pin(async move {
             let allocation =
-                attachments.attach(to_proto(attachment), dns).await.map_err(to_join_error)?;
+                attachments.attach(to_proto(attachment), dns).await.map_err(to_attach_error)?;
             let invalid =
                 || AttachError::Rejected(format!("invalid address {}", allocation.address));
             to_cluster_network(&allocation).ok_or_else(invalid)
@@ -57,7 +57,7 @@ fn to_proto(attachment: ClusterAttachment) -> ProtoAttachment {
     }
 }
 
-fn to_join_error(error: AttachmentError) -> AttachError {
+fn to_attach_error(error: AttachmentError) -> AttachError {
     match error {
         AttachmentError::NoCluster | AttachmentError::Rejected { code: Code::NotFound, .. } => {
             AttachError::NotFound

@@ -81,7 +81,7 @@ pub async fn run(args: Args, budgets: Budgets, cancel: CancellationToken) -> Res
     relocation.await.context("host address monitor failed")?;
     serving.await.context("local socket server failed")?;
     docker.finish(has_containers).await?;
-    containers.finish().await;
+    containers.wait_for_tasks().await;
     let _ = std::fs::remove_file(&path);
     match reason {
         Some(reason) => Err(anyhow::anyhow!(reason)),

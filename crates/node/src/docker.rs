@@ -23,7 +23,7 @@ use tonic::codegen::http::Request;
 use tonic::transport::server::TcpConnectInfo;
 use tower::ServiceExt;
 
-pub use self::sockets::for_tasks;
+pub use self::sockets::task_sockets;
 
 use self::certificate::CertificateRenewer;
 use self::port::Port;
@@ -65,8 +65,8 @@ impl DockerApi {
             Sockets::open(host).await.context("failed to open Docker API sockets")?;
         let (mut serving, cancel) = (JoinSet::new(), &host.cancel);
         if !ports.is_empty() {
-            let calls = ClientService { router, session: host.session.subscribe() };
-            serving.spawn(calls.serve(accepted, cancel.clone()));
+            let service = ClientService { router, session: host.session.subscribe() };
+            serving.spawn(service.serve(accepted, cancel.clone()));
         }
         listeners.into_iter().for_each(|socket| serve(&mut serving, socket, &handler, host));
         ports.into_iter().for_each(|port| serve(&mut serving, port, &handler, host));
@@ -115,14 +115,24 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
 
 /// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl` connections are sent to
 /// `calls`.
-async fn open_ports(host: &Host, calls: mpsc::Sender<AcceptedConnection>) -> Result<Vec<Port>> {
+async fn open_ports(
+    host: &Host,
+    grpc_connections: mpsc::Sender<AcceptedConnection>,
+) -> Result<Vec<Port>> {
     let mut ports = Vec::new();
     for port in &host.args.docker_api_tcp {
         let listener = TcpListener::bind(port.address).await;
         let listener = listener
             .with_context(|| format!("failed to bind --docker-api-tcp {}", port.address))?;
         let (tls, session) = (host.api_tls.subscribe(), host.session.subscribe());
-        ports.push(Port::new(listener, port.access, tls, session, calls.clone(), &host.budgets));
+        ports.push(Port::new(
+            listener,
+            port.access,
+            tls,
+            session,
+            grpc_connections.clone(),
+            &host.budgets,
+        ));
     }
     Ok(ports)
 }

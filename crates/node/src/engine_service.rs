@@ -59,7 +59,7 @@ impl EngineService {
     fn authorize<T>(&self, request: &Request<T>) -> Result<Option<User>, Status> {
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
-        let on_behalf = match (request.extensions().get::<Caller>(), &self.callers) {
+        let impersonation = match (request.extensions().get::<Caller>(), &self.callers) {
             (Some(Caller::Local), Callers::Users) => return Ok(None),
             (Some(Caller::Client { client_id }), Callers::Users) => {
                 Impersonation { client_id: client_id.clone(), source_addr }
@@ -69,14 +69,19 @@ impl EngineService {
             }
             (caller, Callers::Managers { local_id }) => {
                 self.authorize_manager(caller.unwrap_or(&Caller::Anonymous), local_id)?;
-                let Some(on_behalf) = Impersonation::from_request(request) else { return Ok(None) };
-                on_behalf
+                let Some(impersonation) = Impersonation::from_request(request) else {
+                    return Ok(None);
+                };
+                impersonation
             }
         };
         let state = self.session.borrow();
-        let client = state.client(|client| client.id == on_behalf.client_id).cloned();
+        let client = state.client(|client| client.id == impersonation.client_id).cloned();
         let unknown = || Status::permission_denied("this client was removed from the swarm");
-        Ok(Some(User { client: client.ok_or_else(unknown)?, remote_addr: on_behalf.source_addr }))
+        Ok(Some(User {
+            client: client.ok_or_else(unknown)?,
+            remote_addr: impersonation.source_addr,
+        }))
     }
 
     /// Denies all callers except current managers. The certificate is not sufficient, because a demoted manager still has it.

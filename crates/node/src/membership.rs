@@ -99,22 +99,22 @@ impl Membership {
 /// Loads the identity and the settings. If a member is missing either, the error includes recovery instructions.
 fn load(state: &StateDir) -> Result<(Option<StoredIdentity>, Option<Settings>)> {
     let dir = state.root().display();
-    let remedy = || {
+    let recovery_hint = || {
         format!(
             "failed to resume cluster membership: restore the file from a backup, or move {dir} \
              aside, restart swarmd and join again (run 'swarmd recover' if no other manager \
              remains)"
         )
     };
-    let identity = state.identity().with_context(remedy)?;
-    let settings = state.settings().with_context(remedy)?;
+    let identity = state.identity().with_context(recovery_hint)?;
+    let settings = state.settings().with_context(recovery_hint)?;
     let missing = match (&identity, &settings) {
         _ if !state.has_membership() => return Ok((identity, settings)),
         (None, _) => "node identity is missing",
         (_, None) => "node settings are missing",
         _ => return Ok((identity, settings)),
     };
-    Err(anyhow::anyhow!("{missing} in {dir}").context(remedy()))
+    Err(anyhow::anyhow!("{missing} in {dir}").context(recovery_hint()))
 }
 
 async fn force_new_cluster(host: &Host) -> Result<()> {
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_identity_reports_remedy_and_preserves_state() {
+    fn missing_identity_reports_hint_and_preserves_state() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::new(dir.path());
         assert!(matches!(load(&state), Ok((None, None))));

@@ -85,7 +85,7 @@ impl Exporter {
             images,
             image_bytes,
             calls: host.rpc_metrics.snapshot(),
-            rejections: host.budgets.rejections().read(),
+            rejections: host.budgets.rejections().snapshot(),
             networks,
         })
     }

@@ -29,7 +29,7 @@ impl NodeService {
     }
 
     /// Returns the object of audit events for calls that start before the node has a session.
-    fn audited_name(&self) -> String {
+    fn audit_object_name(&self) -> String {
         format!("node {}", self.membership.host.args.node_name())
     }
 
@@ -62,7 +62,7 @@ impl NodeControl for NodeService {
     }
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
-        audit::set_object(&request, |_| self.audited_name());
+        audit::set_object(&request, |_| self.audit_object_name());
         // Spawn a task so that a client disconnect cannot leave a partially initialized cluster.
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.init(request).await });
@@ -71,7 +71,7 @@ impl NodeControl for NodeService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        audit::set_object(&request, |_| self.audited_name());
+        audit::set_object(&request, |_| self.audit_object_name());
         let (membership, request) = (self.membership.clone(), request.into_inner());
         let task = tokio::spawn(async move { membership.join(request).await });
         let (node_id, role) = task.await.map_err(join_error)??;
@@ -92,7 +92,7 @@ impl NodeControl for NodeService {
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
-        audit::set_object(&request, |_| self.audited_name());
+        audit::set_object(&request, |_| self.audit_object_name());
         let (membership, key) = (self.membership.clone(), request.into_inner().key);
         let task = tokio::spawn(async move { membership.unlock(&key).await });
         task.await.map_err(join_error)??;
@@ -156,8 +156,8 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
     let session = member.session().borrow().clone();
     let is_connected = session.message.is_some();
     info.set_state(if is_connected { LocalState::InCluster } else { LocalState::Joining });
-    if let Some(starting) = manager.as_ref().filter(|manager| !manager.is_ready()) {
-        info.error = starting.not_ready_reason();
+    if let Some(manager) = manager.as_ref().filter(|manager| !manager.is_ready()) {
+        info.error = manager.not_ready_reason();
     } else if !is_connected {
         let addrs = settings.managers.join(", ");
         info.error = format!(

@@ -247,7 +247,7 @@ mod tests {
         let key = state.data_keys().unwrap();
         let reopened = StateDir::new(dir.path());
         assert_eq!(reopened.settings().unwrap(), Some(settings()));
-        assert_eq!(reopened.data_keys().unwrap().bytes(), key.bytes());
+        assert_eq!(reopened.data_keys().unwrap().to_bytes(), key.to_bytes());
         reopened.wipe().unwrap();
         assert!(state.settings().unwrap().is_none());
     }

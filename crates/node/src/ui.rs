@@ -13,7 +13,7 @@ use swarm_api::{ApiClient, time};
 use swarm_budget::{Budgets, Tier, origin};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
-use swarm_web_ui::{Authenticator, Busy, Connection, Proof, Server, ServerConfig, User};
+use swarm_web_ui::{Authenticator, BusyFlag, Connection, Proof, Server, ServerConfig, User};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let tls = watch::Sender::new(None);
     let tls_rx = tls.subscribe();
     let (names, session) = (port.names.clone(), host.session.subscribe());
-    let keeper = CertificateRenewer { names, session, tls };
+    let renewer = CertificateRenewer { names, session, tls };
     let local = router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
@@ -55,16 +55,16 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
     // Page rendering tasks are spawned on the current runtime.
-    let entered = host.budgets.runtime(Tier::Browser.pool()).enter();
-    let site = Server::new(ServerConfig {
+    let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
+    let server = Server::new(ServerConfig {
         connection: Connection::new(Arc::new(move || local.clone())),
         hosts: Vec::new(),
         deploy: None,
         authenticator: Some(Arc::new(authenticator)),
     });
-    drop(entered);
-    let accept_loop = accept(listener, tls_rx, site, host.budgets.clone());
-    let serving = async { tokio::join!(keeper.run(), accept_loop) };
+    drop(runtime_guard);
+    let accept_loop = accept(listener, tls_rx, server, host.budgets.clone());
+    let serving = async { tokio::join!(renewer.run(), accept_loop) };
     let cancel = host.cancel.clone();
     tokio::spawn(async move { cancel.run_until_cancelled(serving).await });
     Ok(())
@@ -74,7 +74,7 @@ pub async fn serve(host: &Host, router: Router) -> Result<()> {
 async fn accept(
     listener: TcpListener,
     tls: watch::Receiver<Option<ApiTls>>,
-    site: Server,
+    server: Server,
     budgets: Budgets,
 ) {
     let limit =
@@ -92,14 +92,14 @@ async fn accept(
         else {
             continue;
         };
-        let (site, evicted) = (site.clone(), permit.activity.evicted.clone());
+        let (server, evicted) = (server.clone(), permit.activity.evicted.clone());
         let account =
-            budgets.account(swarm_budget::Caller::address(Tier::AnonymousHttp, remote.ip()));
+            budgets.account(swarm_budget::Caller::from_address(Tier::AnonymousHttp, remote.ip()));
         let connection = account.run(async move {
             if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
                 // A connection is not evicted while a logged-in user has a request on it, including an event stream.
-                let busy = Busy(permit.activity.busy());
-                site.serve_connection(stream, Some(remote), busy).await;
+                let busy = BusyFlag(permit.activity.busy_flag());
+                server.serve_connection(stream, Some(remote), busy).await;
             }
             drop(permit);
         });

@@ -33,8 +33,8 @@ const PORT: u16 = 80;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> BenchResult<()> {
-    let bed = Testbed::new().await?;
-    let clients = clients(&bed).await?;
+    let testbed = Testbed::new().await?;
+    let clients = clients(&testbed).await?;
     for (location, client) in ["other node", "same node"].iter().zip(clients) {
         let metrics = client.run(measure).await??;
         for (name, unit, values) in metrics {
@@ -106,7 +106,7 @@ fn median_rtt(target: SocketAddr) -> io::Result<f64> {
 }
 
 /// Creates the server and returns two client namespaces: one on the other node and one on the server's node.
-async fn clients(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
+async fn clients(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in [&[SERVER, LOCAL_CLIENT][..], &[REMOTE_CLIENT]].into_iter().enumerate()
     {
         let mut table = table(NETWORK, number as u8, remote);
@@ -115,11 +115,11 @@ async fn clients(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
             backends: vec![address(NETWORK, SERVER)],
             balance: Balance::default(),
         }];
-        bed.hosts[number].net.apply(table).await?;
+        testbed.hosts[number].net.apply(table).await?;
     }
-    let client = container(&bed.hosts[0], NETWORK, REMOTE_CLIENT).await?;
-    let server = container(&bed.hosts[1], NETWORK, SERVER).await?;
-    let local_client = container(&bed.hosts[1], NETWORK, LOCAL_CLIENT).await?;
+    let client = container(&testbed.hosts[0], NETWORK, REMOTE_CLIENT).await?;
+    let server = container(&testbed.hosts[1], NETWORK, SERVER).await?;
+    let local_client = container(&testbed.hosts[1], NETWORK, LOCAL_CLIENT).await?;
     let listener = server.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT))).await??;
     std::thread::spawn(move || serve(&listener));
     Ok([client, local_client])

@@ -58,17 +58,25 @@ struct TestPath {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> BenchResult<()> {
-    let bed = Testbed::new().await?;
-    start_tunnels(&bed).await?;
-    let bare = [bed.hosts[0].ns.clone(), bed.hosts[1].ns.clone()];
+    let testbed = Testbed::new().await?;
+    start_tunnels(&testbed).await?;
+    let bare = [testbed.hosts[0].ns.clone(), testbed.hosts[1].ns.clone()];
     let mut paths = vec![test_path("bare link", bare, underlay(1))];
-    paths.push(test_path("plain network", pair(&bed, 1, false).await?, address(1, 11)));
-    paths.push(test_path("encrypted network", pair(&bed, 2, true).await?, address(2, 11)));
-    paths.push(test_path("kernel VXLAN", bridged(&bed).await?, address(3, 11)));
-    let peer = WireguardGo::start(&bed).await?;
+    paths.push(test_path(
+        "plain network",
+        container_pair(&testbed, 1, false).await?,
+        address(1, 11),
+    ));
+    paths.push(test_path(
+        "encrypted network",
+        container_pair(&testbed, 2, true).await?,
+        address(2, 11),
+    ));
+    paths.push(test_path("kernel VXLAN", kernel_vxlan_pair(&testbed).await?, address(3, 11)));
+    let peer = WireguardGo::start(&testbed).await?;
     match &peer {
         Some(_) => {
-            let namespaces = [bed.hosts[0].ns.clone(), bed.hosts[1].ns.clone()];
+            let namespaces = [testbed.hosts[0].ns.clone(), testbed.hosts[1].ns.clone()];
             paths.push(test_path("wireguard-go", namespaces, WireguardGo::ADDRESSES[1]));
         }
         None => println!("skipped: wireguard-go is not installed"),
@@ -108,17 +116,17 @@ fn report(paths: &[TestPath], ciphers: &[f64]) {
     // Every bit incurs both the kernel VXLAN cost and the cipher cost.
     let combined =
         vxlan.samples.iter().zip(ciphers).map(|(vxlan, cipher)| 1.0 / (1.0 + vxlan / cipher));
-    let best: Vec<f64> = combined.collect();
-    print_metric("encrypted upper bound : kernel VXLAN", "", &best);
-    let ratios = encrypted.samples.iter().zip(&vxlan.samples).zip(&best);
+    let upper_bound: Vec<f64> = combined.collect();
+    print_metric("encrypted upper bound : kernel VXLAN", "", &upper_bound);
+    let ratios = encrypted.samples.iter().zip(&vxlan.samples).zip(&upper_bound);
     let ratios: Vec<f64> =
-        ratios.map(|((measured, vxlan), best)| measured / vxlan / best).collect();
+        ratios.map(|((measured, vxlan), upper_bound)| measured / vxlan / upper_bound).collect();
     print_metric("one stream, encrypted network : upper bound", "", &ratios);
 }
 
 /// Returns the combined encrypt-and-decrypt throughput in Gbit/s when both CPUs shared by the hosts run only the cipher.
 fn cipher_throughput() -> f64 {
-    let threads = [(); 2].map(|()| thread::spawn(|| cipher::rate(STREAM_DURATION)));
+    let threads = [(); 2].map(|()| thread::spawn(|| cipher::measure_throughput(STREAM_DURATION)));
     threads.into_iter().filter_map(|thread| thread.join().ok()).sum::<f64>() / 1e9
 }
 
@@ -166,20 +174,24 @@ fn receive(listener: &TcpListener) -> io::Result<f64> {
 }
 
 /// Creates a client container on the first host and a server container on the second.
-async fn pair(bed: &Testbed, network: u8, encrypted: bool) -> BenchResult<[NetNs; 2]> {
+async fn container_pair(
+    testbed: &Testbed,
+    network: u8,
+    encrypted: bool,
+) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in [11, 10].into_iter().enumerate() {
         let mut table = table(network, number as u8, &[remote]);
         table.encrypted = encrypted;
-        bed.hosts[number].net.apply(table).await?;
+        testbed.hosts[number].net.apply(table).await?;
     }
-    let client = container(&bed.hosts[0], network, 10).await?;
-    Ok([client, container(&bed.hosts[1], network, 11).await?])
+    let client = container(&testbed.hosts[0], network, 10).await?;
+    Ok([client, container(&testbed.hosts[1], network, 11).await?])
 }
 
 /// Creates a namespace on each host, connected through a bridge and a kernel VXLAN device.
-async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
+async fn kernel_vxlan_pair(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
     let mut namespaces = vec![];
-    for (number, host) in bed.hosts.iter().enumerate() {
+    for (number, host) in testbed.hosts.iter().enumerate() {
         let links = Links::open(&host.ns).await?;
         let bridge = links.add_bridge("bridged").await?;
         let [local, remote] = [number, 1 - number].map(|number| underlay(number as u8));
@@ -212,15 +224,15 @@ async fn bridged(bed: &Testbed) -> BenchResult<[NetNs; 2]> {
 }
 
 /// Runs the WireGuard tunnel of each host in a thread of this process.
-async fn start_tunnels(bed: &Testbed) -> BenchResult<()> {
+async fn start_tunnels(testbed: &Testbed) -> BenchResult<()> {
     let secret = TunnelSecret { epoch: 1, secret: [7; 32].into() };
     let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers };
     let mut peers = vec![];
-    for (number, host) in bed.hosts.iter().enumerate() {
+    for (number, host) in testbed.hosts.iter().enumerate() {
         let keys = host.net.set_mesh(&mesh(vec![])).await?;
         peers.push(MeshPeer { id: number.to_string(), underlay: underlay(number as u8), keys });
     }
-    for (host, peer) in bed.hosts.iter().zip(peers.into_iter().rev()) {
+    for (host, peer) in testbed.hosts.iter().zip(peers.into_iter().rev()) {
         host.net.set_mesh(&mesh(vec![peer])).await?;
         let dir = host.run_dir.join("net/tunnel");
         let serve = move || {
@@ -243,10 +255,10 @@ impl WireguardGo {
     const PORT: u16 = 51820;
 
     /// Starts the processes. Returns `None` if `wireguard-go` is not installed.
-    async fn start(bed: &Testbed) -> BenchResult<Option<Self>> {
+    async fn start(testbed: &Testbed) -> BenchResult<Option<Self>> {
         let mut processes = Self(vec![]);
         let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
-        for (number, host) in bed.hosts.iter().enumerate() {
+        for (number, host) in testbed.hosts.iter().enumerate() {
             let link = format!("wgbench{number}");
             let mut command = Command::new("wireguard-go");
             command.args(["-f", &link]).stdout(Stdio::null()).stderr(Stdio::null());

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 pub(crate) use self::interfaces::LocalEndpointLink;
 use self::interfaces::{Interfaces, Uplink};
 use self::routing::Routing;
-pub(crate) use self::routing::{KernelState, Replaced};
+pub(crate) use self::routing::{KernelState, ReplacedState};
 pub(crate) use self::ruleset::{NodeRuleInputs, inner_ports, ruleset};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{Context, NetError, Result};
@@ -118,7 +118,7 @@ impl Network {
         table: &NetworkTable,
         observed: ObservedState<'_>,
         changes: &mut Changes,
-    ) -> Result<(KernelState, Replaced)> {
+    ) -> Result<(KernelState, ReplacedState)> {
         let before = changes.len();
         self.ensure_trunks(host, observed.links, changes).await?;
         let refreshed = if changes.len() > before { Some(self.links.list().await?) } else { None };
@@ -163,13 +163,15 @@ impl Network {
         table: &NetworkTable,
         current: KernelState,
         changes: &mut Changes,
-    ) -> Result<(KernelState, Replaced)> {
-        let KernelState { interfaces, routing: old } = current;
+    ) -> Result<(KernelState, ReplacedState)> {
+        let KernelState { interfaces, routing: old_routing } = current;
         let routing = Routing::desired(table, self.record.ipv6, &interfaces);
-        self.add_routing(&old, &routing, changes).await?;
+        self.add_routing(&old_routing, &routing, changes).await?;
         self.update_echo_server(table).await;
-        let replaced =
-            Replaced { routing: old, backends: self.removed_backends(table, &interfaces) };
+        let replaced = ReplacedState {
+            routing: old_routing,
+            backends: self.removed_backends(table, &interfaces),
+        };
         Ok((KernelState { interfaces, routing }, replaced))
     }
 
@@ -300,12 +302,12 @@ impl Network {
 
     /// Returns whether `link` is this network's link to other nodes and is configured correctly, ignoring the MTU.
     fn is_trunk_valid(&self, link: &Link, host: &Host) -> bool {
-        let has_kind = if self.record.encrypted {
+        let is_expected_kind = if self.record.encrypted {
             link.tap
         } else {
             link.vxlan.as_ref() == Some(&self.vxlan(host))
         };
-        has_kind
+        is_expected_kind
             && link.name == naming::vxlan(self.record.vni)
             && link.mac == Some(naming::node_mac(self.record.node_address))
             && link.up

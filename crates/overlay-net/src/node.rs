@@ -43,12 +43,12 @@ use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::Link;
 use crate::network::underlay::Underlay;
 use crate::network::{
-    Host, KernelState, Network, NodeRuleInputs, ObservedState, Replaced, inner_ports, ruleset,
+    Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, inner_ports, ruleset,
 };
 use crate::record::{NetworkRecord, Records, SandboxRecord};
 use crate::rules::host::{DataPath, HostRules};
 use crate::table::{
-    ApplyResult, Attachment, IngressPort, NetworkTable, Protocol, ipv4, validate_id,
+    ApplyResult, Attachment, IngressPort, NetworkTable, Protocol, require_ipv4, validate_id,
 };
 use crate::tunnel::{Tunnel, mesh_port};
 use crate::uplink;
@@ -195,7 +195,7 @@ impl NodeNet {
         state: &mut State,
         table: &NetworkTable,
         changes: &mut Changes,
-    ) -> Result<(KernelState, Replaced)> {
+    ) -> Result<(KernelState, ReplacedState)> {
         let mut links = state.network(&table.id)?.links.list().await?;
         let before = changes.len();
         self.repair_veths(state, &table.id, &links, changes).await?;
@@ -324,8 +324,8 @@ impl NodeNet {
 
     /// Commits the host rules unless they are up to date.
     async fn set_host_rules(&self, state: &mut State, changes: &mut Changes) -> Result<()> {
-        let path = state.data_path(&self.inner.host);
-        let desired = HostRules { path, ..state.host_rules() };
+        let data_path = state.data_path(&self.inner.host);
+        let desired = HostRules { data_path, ..state.host_rules() };
         let table_state = state.nftables.state().await?;
         if state.rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged {
             return Ok(());
@@ -391,7 +391,7 @@ impl State {
         for sandbox in self.sandboxes.values() {
             for attachment in sandbox.record.attachments() {
                 if attachment.network_id == network
-                    && let Ok(address) = ipv4("address", attachment.address)
+                    && let Ok(address) = require_ipv4("address", attachment.address)
                 {
                     let name = naming::veth(network, &sandbox.record.id);
                     links.insert(address, (name, attachment.clone()));
@@ -423,15 +423,15 @@ impl State {
 
     /// Returns the data-path configuration, or `None` until the other nodes have been received.
     fn data_path(&self, host: &Host) -> Option<DataPath> {
-        let plain = self.networks.values().map(|network| &network.record);
-        let plain = plain.filter(|record| record.vni != 0 && !record.encrypted);
+        let unencrypted = self.networks.values().map(|network| &network.record);
+        let unencrypted = unencrypted.filter(|record| record.vni != 0 && !record.encrypted);
         let endpoint = host.endpoint();
         Some(DataPath {
             address: endpoint.address,
             nodes: self.nodes.clone()?,
-            plain_port: endpoint.vxlan_port,
+            unencrypted_port: endpoint.vxlan_port,
             encrypted_port: mesh_port(endpoint.vxlan_port),
-            plain: plain.map(|record| record.vni).collect(),
+            unencrypted_vnis: unencrypted.map(|record| record.vni).collect(),
         })
     }
 

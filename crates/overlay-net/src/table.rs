@@ -238,7 +238,7 @@ pub struct Sandbox {
     /// Path that the namespace is pinned to.
     pub netns: PathBuf,
     /// First of the 65,536 host UIDs mapped into the container, if a dedicated user namespace owns the sandbox.
-    pub ids: Option<u32>,
+    pub base_uid: Option<u32>,
     /// The requested host ports, with the assigned port numbers filled in.
     pub host_ports: Vec<HostPort>,
 }
@@ -322,7 +322,7 @@ impl NetworkTable {
         let mut nodes = BTreeSet::new();
         for peer in &self.peers {
             self.ensure_in_subnet("node address", peer.node_address)?;
-            ipv4("data path", peer.underlay)?;
+            require_ipv4("data path", peer.underlay)?;
             nodes.insert(peer.node_address);
         }
         for endpoint in &self.endpoints {
@@ -372,7 +372,7 @@ pub(crate) fn validate_id(kind: &str, id: &str) -> Result<()> {
 }
 
 /// Returns `address` as an IPv4 address, or [`NetError::Unsupported`] with `label` if it is IPv6.
-pub(crate) fn ipv4(label: &str, address: IpAddr) -> Result<Ipv4Addr> {
+pub(crate) fn require_ipv4(label: &str, address: IpAddr) -> Result<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Ok(address),
         IpAddr::V6(address) => Err(NetError::Unsupported(format!("{label} over IPv6 ({address})"))),

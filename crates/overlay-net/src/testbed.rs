@@ -8,11 +8,11 @@ use crate::kernel::netns::NetNs;
 use crate::table::{NetworkTable, Peer, RemoteEndpoint};
 
 /// A temporary directory of pinned namespaces, all of which are removed on drop.
-pub(crate) struct Scratch {
+pub(crate) struct TempNamespaces {
     dir: tempfile::TempDir,
 }
 
-impl Scratch {
+impl TempNamespaces {
     pub fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap() }
     }
@@ -26,7 +26,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for TempNamespaces {
     fn drop(&mut self) {
         unpin_recursive(self.dir.path().to_owned());
     }

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use swarm_wireguard::key::LENGTH;
 pub use swarm_wireguard::keyring::NodeKey as TunnelKey;
-use swarm_wireguard::keyring::{Epochs, Keyring, OwnKey, Secret};
+use swarm_wireguard::keyring::{Epochs, Keyring, KeyringEntry, Secret};
 use swarm_wireguard::protocol::Status;
 use tokio::sync::Notify;
 
@@ -91,7 +91,7 @@ impl Tunnel {
             let desired = plan::mesh(local, mesh, &keyring, now);
             self.with_process(move |process| process.set_mesh(desired)).await?;
         }
-        Ok(keyring.keys.iter().map(OwnKey::node_key).collect())
+        Ok(keyring.keys.iter().map(KeyringEntry::node_key).collect())
     }
 
     /// Deletes this node's keys. New keys are generated when the next secret is received.

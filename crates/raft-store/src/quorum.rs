@@ -126,19 +126,19 @@ mod tests {
         reachable.iter().enumerate().map(state).collect()
     }
 
-    fn without(group: &[MemberState], nodes: &[&str]) -> Removal {
+    fn plan_removal(group: &[MemberState], nodes: &[&str]) -> Removal {
         Removal::new(group, |m| nodes.contains(&m.member.node_id.as_str()))
     }
 
     #[test]
     fn removal_displays_counts_before_and_after() {
-        let removal = without(&group(&[true, true, false]), &["m1"]);
+        let removal = plan_removal(&group(&[true, true, false]), &["m1"]);
         assert!(!removal.keeps_quorum());
         assert_eq!(
             removal.to_string(),
             "3 managers, 2 reachable, quorum 2; after removal: 2 managers, quorum 2, reachable 1"
         );
-        let last = without(&group(&[true]), &["m0"]);
+        let last = plan_removal(&group(&[true]), &["m0"]);
         assert!(!last.keeps_quorum());
         assert_eq!(
             last.to_string(),
@@ -159,7 +159,7 @@ mod tests {
             (&[true, true, true, false, false], &["m1"], false),
         ];
         for (reachable, removed, allowed) in cases {
-            let removal = without(&group(reachable), removed);
+            let removal = plan_removal(&group(reachable), removed);
             assert_eq!(removal.keeps_quorum(), allowed, "{removal}");
         }
     }
@@ -168,7 +168,7 @@ mod tests {
     fn learners_are_not_counted() {
         let mut members = group(&[true, true, true]);
         members[2].voter = false;
-        let removal = without(&members, &["m2"]);
+        let removal = plan_removal(&members, &["m2"]);
         assert_eq!((removal.managers, removal.remaining, removal.keeps_quorum()), (2, 2, true));
     }
 

@@ -214,8 +214,8 @@ impl Replica {
             runtime,
         }));
         if let Some(identity) = opened.identity {
-            let resumed = replica.resume(identity).await;
-            if let Err(error) = resumed {
+            let result = replica.resume(identity).await;
+            if let Err(error) = result {
                 replica.shutdown().await;
                 return Err(error);
             }
@@ -298,8 +298,8 @@ impl Replica {
         let Inner { config, .. } = &*self.0;
         let address = NodeAddress { node_id: config.node_id.clone(), addr: config.addr.clone() };
         let members = BTreeMap::from([(consensus.raft_id, address)]);
-        let started = consensus.raft.initialize(members).await;
-        started.map_err(|e| StoreError::Rejected(format!("failed to bootstrap cluster: {e}")))?;
+        let result = consensus.raft.initialize(members).await;
+        result.map_err(|e| StoreError::Rejected(format!("failed to bootstrap cluster: {e}")))?;
         consensus.wait_for_leadership().await
     }
 

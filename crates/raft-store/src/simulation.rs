@@ -68,10 +68,10 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
         }
         RaftRpc::Vote => {
             let call = VoteCall::decode(body).ok()?;
-            let (target, pre) = (call.target, call.pre);
+            let (target, is_pre_vote) = (call.target, call.pre_vote);
             let request = call.request().ok()?;
             let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
-            let kind = if pre { "a pre-vote" } else { "a vote" };
+            let kind = if is_pre_vote { "a pre-vote" } else { "a vote" };
             let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
             let description =
                 format!("{candidate} requests {kind} in term {term}, last log {last:?}");

@@ -22,7 +22,7 @@ fn main() {
         let spec = if constrained { constrained_spec() } else { TaskSpec::default() };
         let start = cluster(nodes);
         let rates: Vec<String> =
-            (0..ROUNDS).map(|_| rate(start.clone(), services, &spec).to_string()).collect();
+            (0..ROUNDS).map(|_| measure_rate(start.clone(), services, &spec).to_string()).collect();
         let variant =
             if constrained { "with reservations, constraints and spread" } else { "plain" };
         println!("placements on {nodes} nodes, {variant}\t1/s\t{}", rates.join(","));
@@ -30,7 +30,7 @@ fn main() {
 }
 
 /// Schedules the services one at a time and returns the placements per second.
-fn rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
+fn measure_rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> usize {
     let ids: Vec<(String, Vec<String>)> = (0..services)
         .map(|s| {
             (format!("service{s:021}"), (0..REPLICAS).map(|t| format!("{s:05}{t:020}")).collect())

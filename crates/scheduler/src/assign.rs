@@ -15,7 +15,7 @@ pub(crate) fn assign_best(
     task_id: &str,
 ) -> Option<String> {
     let profile = search.profile();
-    let ranking = cluster.rankings.take(&cluster.nodes, &search.needs, &profile);
+    let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
     let chosen = search.tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
     cluster.rankings.put_back(profile, ranking);
     chosen.map(|index| cluster.rankings.ids[index].to_string())
@@ -37,7 +37,7 @@ impl Nodes for Assigner<'_> {
     fn assign(&mut self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &mut *self.cluster;
         let info = Arc::make_mut(nodes.get_mut(&rankings.ids[index])?);
-        info.reserve(self.task_id, &self.search.needs.demand);
+        info.reserve(self.task_id, &self.search.requirements.demand);
         rankings.mark_changed(index);
         self.search.rank(info, index)
     }
@@ -45,7 +45,7 @@ impl Nodes for Assigner<'_> {
 
 /// Handles a task that fits on no node: preempts lower-priority tasks if possible, and otherwise reports it as
 /// unschedulable with `reason`.
-pub(crate) fn preempt_or(
+pub(crate) fn preempt_or_reject(
     cluster: &mut ClusterView,
     search: &Search<'_>,
     task: &Candidate<'_>,

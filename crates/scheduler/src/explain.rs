@@ -33,7 +33,7 @@ pub struct NodeFit {
 /// Evaluates every node for one additional task of `group`, best node first. The group's task list is ignored.
 pub fn explain(cluster: &ClusterView, group: &Group<'_>, now_ns: i64) -> Vec<NodeFit> {
     let search = Search::new(cluster, group, now_ns);
-    let requirements = &search.needs;
+    let requirements = &search.requirements;
     let mut fits: Vec<NodeFit> = cluster
         .nodes
         .iter()
@@ -46,7 +46,7 @@ pub fn explain(cluster: &ClusterView, group: &Group<'_>, now_ns: i64) -> Vec<Nod
                 .collect(),
             rank: 0,
             service_tasks: info.active_for_service(group.service_id),
-            total_tasks: info.active(),
+            total_tasks: info.active_count(),
             recent_failures: search.recent_failures(info),
             has_volumes: false,
         })

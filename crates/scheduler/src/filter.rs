@@ -89,7 +89,7 @@ impl Requirements {
                 let all_match = |all: &Vec<Constraint>| all.iter().all(|c| c.matches(&info.node));
                 !self.constraints.as_ref().is_some_and(all_match)
             }
-            Filter::Platform => !self.runs_on(info),
+            Filter::Platform => !self.matches_platform(info),
             Filter::HostPort => !info.has_ports(&self.demand),
             Filter::MaxReplicas => {
                 let replicas = || info.active_for_service(&self.demand.service_id) as u64;
@@ -101,7 +101,7 @@ impl Requirements {
         }
     }
 
-    fn runs_on(&self, info: &NodeInfo) -> bool {
+    fn matches_platform(&self, info: &NodeInfo) -> bool {
         if self.platforms.is_empty() {
             return true;
         }
@@ -137,15 +137,15 @@ pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, Strin
 }
 
 /// Formats the `no suitable node (…)` message from the failed filters.
-pub(crate) fn explanation(failed: impl Iterator<Item = Filter>) -> String {
-    match summary(failed) {
+pub(crate) fn no_suitable_node_message(failed: impl Iterator<Item = Filter>) -> String {
+    match summarize_failures(failed) {
         details if details.is_empty() => "no suitable node".to_owned(),
         details => format!("no suitable node ({details})"),
     }
 }
 
 /// Summarizes the failed filters, most frequent first.
-pub(crate) fn summary(failed: impl Iterator<Item = Filter>) -> String {
+pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String {
     let mut counts: BTreeMap<Filter, usize> = BTreeMap::new();
     for filter in failed {
         *counts.entry(filter).or_default() += 1;

@@ -49,7 +49,7 @@ impl NodeInfo {
     }
 
     /// Returns the total number of active tasks on this node.
-    pub fn active(&self) -> usize {
+    pub fn active_count(&self) -> usize {
         self.active
     }
 

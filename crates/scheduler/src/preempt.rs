@@ -21,16 +21,16 @@ pub(crate) fn preempt(
     let ClusterView { nodes, priorities, rankings, .. } = cluster;
     let priorities = priorities.as_ref()?;
     rankings.invalidate();
-    let priority_of = |service: &str| priorities.get(service).copied().unwrap_or(0);
-    let task_priority = priority_of(search.group.service_id);
+    let service_priority = |service: &str| priorities.get(service).copied().unwrap_or(0);
+    let task_priority = service_priority(search.group.service_id);
     let mut best: Option<(Cost, String, Vec<String>)> = None;
-    let is_allowed = |id: &str| task.node_id.is_none_or(|only| only == id);
+    let is_allowed = |id: &str| task.node_id.is_none_or(|preassigned| preassigned == id);
     for (node_id, info) in nodes.iter_mut().filter(|(id, _)| is_allowed(id)) {
-        if Filter::BY_NODE.into_iter().any(|filter| search.needs.fails(filter, info)) {
+        if Filter::BY_NODE.into_iter().any(|filter| search.requirements.fails(filter, info)) {
             continue;
         }
         let Some((cost, displaced)) =
-            cost(Arc::make_mut(info), search, task_priority, &priority_of)
+            preemption_cost(Arc::make_mut(info), search, task_priority, &service_priority)
         else {
             continue;
         };
@@ -45,27 +45,27 @@ pub(crate) fn preempt(
             info.insert_task(id, PlacedTask { active: false, ..placed });
         }
     }
-    info.reserve(task.task_id, &search.needs.demand);
+    info.reserve(task.task_id, &search.requirements.demand);
     Some(Preemption { node_id, displaced })
 }
 
 /// Returns the cost and the tasks that must be preempted for one more task to fit. Restores `info` before returning.
-fn cost(
+fn preemption_cost(
     info: &mut NodeInfo,
     search: &Search<'_>,
     task_priority: i32,
-    priority_of: &impl Fn(&str) -> i32,
+    service_priority: &impl Fn(&str) -> i32,
 ) -> Option<(Cost, Vec<String>)> {
     let stopping = |placed: &PlacedTask| !placed.active;
     let mut removed: Vec<(String, PlacedTask)> = remove_matching(info, |placed| stopping(placed));
     let mut candidates: Vec<(i32, String)> = info
         .tasks
         .iter()
-        .map(|(id, placed)| (priority_of(&placed.demand.service_id), id.to_string()))
+        .map(|(id, placed)| (service_priority(&placed.demand.service_id), id.to_string()))
         .filter(|(priority, _)| *priority < task_priority)
         .collect();
     candidates.sort_unstable();
-    let fits = |info: &NodeInfo| search.needs.first_failed(info).is_none();
+    let fits = |info: &NodeInfo| search.requirements.first_failed(info).is_none();
     let mut victims: Vec<(i32, String, PlacedTask)> = Vec::new();
     for (priority, id) in candidates {
         if fits(info) {

@@ -29,7 +29,7 @@ pub(crate) struct BaseRank {
 impl BaseRank {
     pub(crate) fn new(info: &NodeInfo, index: usize, binpack: bool) -> BaseRank {
         let binpack_score = if binpack { -info.resources.utilization() } else { 0 };
-        BaseRank { binpack_score, total: info.active(), index }
+        BaseRank { binpack_score, total: info.active_count(), index }
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct Ranking {
 impl Ranking {
     pub(crate) fn new<'n>(
         nodes: impl Iterator<Item = &'n Arc<NodeInfo>>,
-        needs: &Requirements,
+        requirements: &Requirements,
         profile: &Profile,
     ) -> Ranking {
         let mut ranking = Ranking {
@@ -85,7 +85,7 @@ impl Ranking {
                 ranking.leaves.push(Leaf { path, ..Leaf::default() });
                 ranking.leaves.len() - 1
             });
-            let fits = !Filter::BY_NODE.into_iter().any(|filter| needs.fails(filter, info));
+            let fits = !Filter::BY_NODE.into_iter().any(|filter| requirements.fails(filter, info));
             let base = fits.then(|| BaseRank::new(info, index, profile.binpack));
             ranking.leaves[leaf].order.extend(base);
             ranking.positions.push((leaf, base));
@@ -94,7 +94,7 @@ impl Ranking {
     }
 
     /// Returns the index of the leaf that contains a node.
-    pub(crate) fn leaf_of(&self, index: usize) -> usize {
+    pub(crate) fn leaf_index(&self, index: usize) -> usize {
         self.positions[index].0
     }
 
@@ -151,7 +151,7 @@ impl Rankings {
     pub(crate) fn take(
         &mut self,
         nodes: &BTreeMap<Arc<str>, Arc<NodeInfo>>,
-        needs: &Requirements,
+        requirements: &Requirements,
         profile: &Profile,
     ) -> Ranking {
         if self.ids.is_empty() {
@@ -159,7 +159,7 @@ impl Rankings {
         }
         let position = self.cached.iter().position(|(cached, _)| cached == profile);
         let Some((_, mut ranking)) = position.map(|index| self.cached.remove(index)) else {
-            let mut ranking = Ranking::new(nodes.values(), needs, profile);
+            let mut ranking = Ranking::new(nodes.values(), requirements, profile);
             ranking.applied = self.changed.len();
             return ranking;
         };

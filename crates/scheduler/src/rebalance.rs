@@ -73,7 +73,7 @@ fn apply_move(cluster: &mut ClusterView, group: &Group<'_>, task_move: &Move, no
     let search = Search::new(cluster, group, now_ns);
     cluster.remove_task(&task_move.from, &task_move.task_id);
     if let Some(info) = cluster.info_mut(&task_move.to) {
-        info.reserve(&task_move.task_id, &search.needs.demand);
+        info.reserve(&task_move.task_id, &search.requirements.demand);
     }
 }
 
@@ -106,8 +106,8 @@ fn best_move(
         info.insert_task(task, placed);
     }
     let to = to.filter(|to| to != from)?;
-    let avoided = cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0);
-    let (fixes, counts) = loads.gain(from, &to, slack).filter(|_| !avoided)?;
+    let is_penalized = cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0);
+    let (fixes, counts) = loads.gain(from, &to, slack).filter(|_| !is_penalized)?;
     Some(Move { task_id: task.to_owned(), from: from.to_owned(), to, fixes, counts })
 }
 
@@ -139,7 +139,10 @@ impl Loads {
         let load = |(id, path): (&std::sync::Arc<str>, Vec<String>)| {
             let branch = |depth: usize| branches.get(&path[..depth]).copied().unwrap_or(0);
             let mut counts: Vec<usize> = (1..=path.len()).map(branch).collect();
-            counts.extend([service_tasks(id), cluster.node(id).map_or(0, |info| info.active())]);
+            counts.extend([
+                service_tasks(id),
+                cluster.node(id).map_or(0, |info| info.active_count()),
+            ]);
             (id.to_string(), (path, counts))
         };
         Loads { nodes: cluster.nodes.keys().zip(paths).map(load).collect() }

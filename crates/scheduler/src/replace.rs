@@ -2,9 +2,9 @@
 //! otherwise it is assigned as if the predecessor had stopped. In both cases the node can prepare the new task while the
 //! old one is still running.
 
-use crate::assign::{assign_best, preempt_or};
+use crate::assign::{assign_best, preempt_or_reject};
 use crate::cluster::ClusterView;
-use crate::filter::summary;
+use crate::filter::summarize_failures;
 use crate::group::{Candidate, Decision, Outcome, Predecessor};
 use crate::search::Search;
 
@@ -21,17 +21,21 @@ pub(crate) fn replace(
         if let Some(node_id) = try_assign(cluster, search, task) {
             return decision(Outcome::Node(node_id));
         }
-        overlap_failure = reasons(cluster, search, task);
+        overlap_failure = summarize_candidates(cluster, search, task);
     }
     let placed = cluster.update_node(old.node_id, |info| info.release(old.task_id)).flatten();
     let assigned = try_assign(cluster, search, task);
-    let reason = if assigned.is_none() { reasons(cluster, search, task) } else { String::new() };
+    let reason = if assigned.is_none() {
+        summarize_candidates(cluster, search, task)
+    } else {
+        String::new()
+    };
     if let Some(placed) = placed {
         cluster.update_node(old.node_id, |info| info.insert_task(old.task_id, placed));
     }
     decision(match assigned {
         Some(node_id) => Outcome::StopFirst { node_id, reason: overlap_failure },
-        None => preempt_or(cluster, search, task, || format!("no suitable node ({reason})")),
+        None => preempt_or_reject(cluster, search, task, || format!("no suitable node ({reason})")),
     })
 }
 
@@ -42,17 +46,21 @@ fn try_assign(
     task: &Candidate<'_>,
 ) -> Option<String> {
     let Some(node_id) = task.node_id else { return assign_best(cluster, search, task.task_id) };
-    let needs = &search.needs;
-    cluster.node(node_id).filter(|info| needs.first_failed(info).is_none())?;
-    cluster.update_node(node_id, |info| info.reserve(task.task_id, &needs.demand))?;
+    let requirements = &search.requirements;
+    cluster.node(node_id).filter(|info| requirements.first_failed(info).is_none())?;
+    cluster.update_node(node_id, |info| info.reserve(task.task_id, &requirements.demand))?;
     Some(node_id.to_owned())
 }
 
 /// Summarizes the failed filters of the task's candidate nodes.
-fn reasons(cluster: &ClusterView, search: &Search<'_>, task: &Candidate<'_>) -> String {
-    let is_allowed = |id: &str| task.node_id.is_none_or(|only| only == id);
+fn summarize_candidates(
+    cluster: &ClusterView,
+    search: &Search<'_>,
+    task: &Candidate<'_>,
+) -> String {
+    let is_allowed = |id: &str| task.node_id.is_none_or(|preassigned| preassigned == id);
     let nodes = cluster.nodes.iter().filter(|(id, _)| is_allowed(id));
-    match summary(nodes.filter_map(|(_, info)| search.needs.first_failed(info))) {
+    match summarize_failures(nodes.filter_map(|(_, info)| search.requirements.first_failed(info))) {
         text if text.is_empty() => "assigned node no longer exists".to_owned(),
         text => text,
     }

@@ -49,9 +49,9 @@ pub(crate) enum ResourceKind<'a> {
 impl NodeResources {
     /// Creates the accounting for a node with no reservations.
     pub fn new(resources: &Resources) -> NodeResources {
-        let mut free = NodeResources::default();
-        free.set_total(Some(resources));
-        free
+        let mut accounting = NodeResources::default();
+        accounting.set_total(Some(resources));
+        accounting
     }
 
     /// Reserves the task's resources, including its assigned named resources. Returns `false` if the task does not fit
@@ -144,14 +144,14 @@ impl NodeResources {
         let (total, reserved) = (&self.total, &self.reserved);
         let amount =
             |amounts: &Amounts, kind: &str| amounts.generic.get(kind).copied().unwrap_or(0);
-        let first = [
+        let builtin = [
             (ResourceKind::Cpus, demand.nano_cpus, total.nano_cpus, reserved.nano_cpus),
             (ResourceKind::Memory, demand.memory_bytes, total.memory_bytes, reserved.memory_bytes),
         ];
         let generic = demand.generic.iter().map(move |(kind, requested)| {
             (ResourceKind::Generic(kind), *requested, amount(total, kind), amount(reserved, kind))
         });
-        first.into_iter().chain(generic).filter_map(|(kind, requested, total, reserved)| {
+        builtin.into_iter().chain(generic).filter_map(|(kind, requested, total, reserved)| {
             let free = total.saturating_sub(reserved);
             (requested > 0 && requested > free).then_some(Shortage { kind, requested, free, total })
         })

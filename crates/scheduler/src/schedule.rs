@@ -1,8 +1,8 @@
 //! Scheduling of task groups. Preassigned tasks, such as global service tasks, are only validated against their node.
 
-use crate::assign::{Assigner, preempt_or};
+use crate::assign::{Assigner, preempt_or_reject};
 use crate::cluster::ClusterView;
-use crate::filter::explanation;
+use crate::filter::no_suitable_node_message;
 use crate::group::{Candidate, Decision, Group, Outcome};
 use crate::replace::replace;
 use crate::search::Search;
@@ -35,15 +35,15 @@ fn validate_preassigned(
     task: &Candidate<'_>,
     node_id: &str,
 ) -> Decision {
-    let requirements = &search.needs;
+    let requirements = &search.requirements;
     let outcome = match cluster.info_mut(node_id) {
         None => {
             Outcome::Unschedulable("no suitable node (assigned node no longer exists)".to_owned())
         }
         Some(info) => match requirements.first_failed(info) {
-            Some(filter) => {
-                preempt_or(cluster, search, task, || explanation(std::iter::once(filter)))
-            }
+            Some(filter) => preempt_or_reject(cluster, search, task, || {
+                no_suitable_node_message(std::iter::once(filter))
+            }),
             None => {
                 info.reserve(task.task_id, &requirements.demand);
                 Outcome::Node(node_id.to_owned())
@@ -60,7 +60,7 @@ fn spread_group(cluster: &mut ClusterView, search: &Search<'_>, decisions: &mut 
         return;
     }
     let profile = search.profile();
-    let ranking = cluster.rankings.take(&cluster.nodes, &search.needs, &profile);
+    let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
     let mut tree = search.tree(cluster, &ranking);
     let mut unscheduled = Vec::new();
     for task in unassigned {
@@ -76,9 +76,11 @@ fn spread_group(cluster: &mut ClusterView, search: &Search<'_>, decisions: &mut 
     if unscheduled.is_empty() {
         return;
     }
-    let reason = explanation(cluster.nodes.values().filter_map(|i| search.needs.first_failed(i)));
+    let reason = no_suitable_node_message(
+        cluster.nodes.values().filter_map(|i| search.requirements.first_failed(i)),
+    );
     for task in unscheduled {
-        let outcome = preempt_or(cluster, search, task, || reason.clone());
+        let outcome = preempt_or_reject(cluster, search, task, || reason.clone());
         decisions.push(Decision { task_id: task.task_id.to_owned(), outcome });
     }
 }

@@ -16,7 +16,7 @@ use crate::spread::{Branch, Nodes, Rank};
 /// Requirements and ranking parameters of a group.
 pub(crate) struct Search<'g> {
     pub(crate) group: &'g Group<'g>,
-    pub(crate) needs: Requirements,
+    pub(crate) requirements: Requirements,
     now_ns: i64,
     /// Whether to prefer the most utilized node.
     binpack: bool,
@@ -28,8 +28,8 @@ impl<'g> Search<'g> {
         // Without reservations a node never fills up, so binpacking would put every task on one node.
         let reserves = demand.nano_cpus > 0 || demand.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && reserves;
-        let needs = Requirements::new(demand, group.spec, &group.network_drivers);
-        Search { group, needs, now_ns, binpack }
+        let requirements = Requirements::new(demand, group.spec, &group.network_drivers);
+        Search { group, requirements, now_ns, binpack }
     }
 
     /// Returns whether the most utilized node is preferred.
@@ -44,7 +44,7 @@ impl<'g> Search<'g> {
 
     /// Returns the node's rank for one more task, or `None` if the task does not fit.
     pub(crate) fn rank(&self, info: &NodeInfo, index: usize) -> Option<Rank> {
-        if Filter::BY_TASKS.into_iter().any(|filter| self.needs.fails(filter, info)) {
+        if Filter::BY_TASKS.into_iter().any(|filter| self.requirements.fails(filter, info)) {
             return None;
         }
         let BaseRank { binpack_score, total, index } = BaseRank::new(info, index, self.binpack);
@@ -63,9 +63,9 @@ impl<'g> Search<'g> {
         let placement = self.group.spec.placement.as_ref();
         Profile {
             constraints: placement.map(|p| p.constraints.clone()).unwrap_or_default(),
-            platforms: self.needs.platforms.clone(),
-            drivers: self.needs.drivers.clone(),
-            features: self.needs.features.clone(),
+            platforms: self.requirements.platforms.clone(),
+            drivers: self.requirements.drivers.clone(),
+            features: self.requirements.features.clone(),
             preferences: self.preferences().to_vec(),
             binpack: self.binpack,
         }
@@ -77,7 +77,7 @@ impl<'g> Search<'g> {
         // With a single leaf, its task count does not affect the decision.
         if tasks.len() > 1 {
             for (index, info) in cluster.nodes.values().enumerate() {
-                tasks[ranking.leaf_of(index)] += info.active_for_service(self.group.service_id);
+                tasks[ranking.leaf_index(index)] += info.active_for_service(self.group.service_id);
             }
         }
         Branch::new(ranking, &tasks)
@@ -85,7 +85,7 @@ impl<'g> Search<'g> {
 
     /// Returns the indexes of up to `limit` eligible nodes, best first, without assigning a task.
     pub(crate) fn ranked_nodes(&self, cluster: &ClusterView, limit: usize) -> Vec<usize> {
-        let ranking = Ranking::new(cluster.nodes.values(), &self.needs, &self.profile());
+        let ranking = Ranking::new(cluster.nodes.values(), &self.requirements, &self.profile());
         let mut tree = self.tree(cluster, &ranking);
         let mut preview = Preview { search: self, infos: cluster.nodes.values().collect() };
         std::iter::from_fn(|| tree.assign(&mut preview)).take(limit).collect()

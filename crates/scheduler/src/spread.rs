@@ -49,7 +49,9 @@ impl<'r> Branch<'r> {
     fn add(&mut self, path: &'r [String], tasks: usize, leaf: &'r Leaf) {
         self.tasks += tasks;
         match path.split_first() {
-            Some((value, rest)) => self.children.entry(value).or_default().add(rest, tasks, leaf),
+            Some((value, remaining)) => {
+                self.children.entry(value).or_default().add(remaining, tasks, leaf)
+            }
             None => self.queue = Some(Queue::new(leaf)),
         }
     }

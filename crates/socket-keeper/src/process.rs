@@ -163,13 +163,13 @@ fn handle_request(
 ) -> io::Result<bool> {
     let (request, mut fds) = swarm_supervisor::read::<Request>(&mut peer.stream)?;
     let mut response = Response::default();
-    let mut file: Option<BorrowedFd<'_>> = None;
+    let mut fd: Option<BorrowedFd<'_>> = None;
     match request {
         Request::Shutdown => return Ok(false),
         Request::Take { path } => {
             let stored = stored.get(&path);
             response.file = stored.map(|stored| stored.file);
-            file = stored.map(|stored| stored.listener.as_fd());
+            fd = stored.map(|stored| stored.listener.as_fd());
         }
         Request::Store { path, file } => {
             let listener = fds.pop().ok_or(ErrorKind::InvalidData)?;
@@ -177,20 +177,19 @@ fn handle_request(
         }
     }
     peer.is_daemon = true;
-    swarm_supervisor::write(&mut peer.stream, &response, file.as_slice())?;
+    swarm_supervisor::write(&mut peer.stream, &response, fd.as_slice())?;
     Ok(true)
 }
 
 /// Returns the index of the first readable or closed descriptor, or `None` on timeout.
 fn first_ready(fds: &[BorrowedFd<'_>], timeout: Option<Duration>) -> io::Result<Option<usize>> {
-    let mut polled: Vec<PollFd<'_>> =
-        fds.iter().map(|file| PollFd::new(file, PollFlags::IN)).collect();
+    let mut polled: Vec<PollFd<'_>> = fds.iter().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
     let timeout = timeout.map(|timeout| Timespec {
         tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
         tv_nsec: timeout.subsec_nanos().into(),
     });
     match poll(&mut polled, timeout.as_ref()) {
-        Ok(_) => Ok(polled.iter().position(|file| !file.revents().is_empty())),
+        Ok(_) => Ok(polled.iter().position(|fd| !fd.revents().is_empty())),
         Err(rustix::io::Errno::INTR) => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -31,14 +31,14 @@ impl Containers {
                 return Err(ContainersError::Invalid(message.to_owned()));
             }
         }
-        let mut new = Settings { links: settings.links.clone(), ..Settings::default() };
-        new.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
-        self.validate_addresses(&new)?;
+        let mut added = Settings { links: settings.links.clone(), ..Settings::default() };
+        added.endpoints.push(Endpoint { network: network.clone(), ..endpoint });
+        self.validate_addresses(&added)?;
         if container.phase == Phase::Running {
-            self.attach_cluster_networks(&container, &mut new).await?;
+            self.attach_cluster_networks(&container, &mut added).await?;
         }
-        let cluster_network = new.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
-        settings.endpoints.append(&mut new.endpoints);
+        let cluster_network = added.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
+        settings.endpoints.append(&mut added.endpoints);
         let result = self.apply_endpoints(&container, settings, false).await;
         if result.is_err() {
             self.release_address(&network, &container.id);
@@ -106,7 +106,7 @@ impl Containers {
                 net.apply(network.table()).await?;
             }
             self.assign_addresses(&container.id, &mut settings)?;
-            let sandbox = Self::sandbox(&container.id);
+            let sandbox = Self::sandbox_id(&container.id);
             if is_disconnect {
                 net.unpublish_ports(&sandbox).await?;
             }

@@ -57,7 +57,7 @@ pub(crate) struct Inner {
     pub engine: Engine,
     net: NetOpener,
     dns: DnsProcessConfig,
-    pub host_names: HostResolvConf,
+    pub host_resolv_conf: HostResolvConf,
     pub cluster: Box<dyn ClusterNetworks>,
     pub networks: NetworkStore,
     /// DNS server, started when the first container joins a network.
@@ -107,7 +107,7 @@ impl Containers {
             net: config.net,
             dns: config.dns,
             cluster: config.cluster,
-            host_names: HostResolvConf::open(config.resolv_conf).await,
+            host_resolv_conf: HostResolvConf::open(config.resolv_conf).await,
             networks: networks.map_err(ContainersError::State)?,
             resolver: OnceCell::new(),
             entries: Mutex::default(),
@@ -150,7 +150,7 @@ impl Containers {
         self.validate_addresses(&settings)?;
         let spec = ContainerSpec { owner: Owner::User, ..spec };
         let container = match rootfs {
-            Some(rootfs) => self.inner.engine.create_on(spec, rootfs).await?,
+            Some(rootfs) => self.inner.engine.create_with_rootfs(spec, rootfs).await?,
             None => self.create_named(spec).await?,
         };
         if let Err(error) = self.inner.engine.set_metadata(&container.id, settings.to_value()).await
@@ -350,12 +350,12 @@ impl Containers {
     }
 
     /// Returns the data plane's sandbox ID for a container's network namespace.
-    pub(crate) fn sandbox(id: &str) -> String {
+    pub(crate) fn sandbox_id(id: &str) -> String {
         format!("{NODE_PREFIX}{id}")
     }
 
     /// Waits for background tasks to exit after cancellation.
-    pub async fn finish(&self) {
+    pub async fn wait_for_tasks(&self) {
         self.inner.tracker.close();
         self.inner.tracker.wait().await;
     }

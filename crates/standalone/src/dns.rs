@@ -48,8 +48,8 @@ impl Containers {
 
     /// Serves DNS on 127.0.0.11 in the container's network namespace.
     pub(crate) async fn serve_dns(&self, id: &str, settings: &Settings) -> Result<()> {
-        self.inner.host_names.refresh().await;
-        let host = self.inner.host_names.current();
+        self.inner.host_resolv_conf.refresh().await;
+        let host = self.inner.host_resolv_conf.current();
         let scope = Scope {
             networks: attachments(settings)
                 .into_iter()
@@ -61,13 +61,13 @@ impl Containers {
             upstreams: host.for_host_network(&settings.dns).upstreams(),
             internal: !self.has_external_access(settings),
         };
-        let (sandbox, work) = (Self::sandbox(id), WorkerSpec::Resolver(scope));
+        let (sandbox, worker) = (Self::sandbox_id(id), WorkerSpec::Resolver(scope));
         let resolver = self.resolver().await?;
-        let has_sockets = resolver.serve(&sandbox, work.clone()).await;
+        let has_sockets = resolver.serve(&sandbox, worker.clone()).await;
         if !has_sockets.map_err(ContainersError::Dns)? {
             let (udp, tcp) = self.net().await?.resolver_sockets(&sandbox).await?;
             let sockets = [udp.into(), tcp.into()];
-            let result = resolver.set_sockets(&sandbox, &work, sockets).await;
+            let result = resolver.set_sockets(&sandbox, &worker, sockets).await;
             result.map_err(ContainersError::Dns)?;
         }
         Ok(())

@@ -195,7 +195,7 @@ impl NetworkStore {
         let network = Network {
             id: generate_id(&options.name),
             name: options.name,
-            created_at: now(),
+            created_at: now_nanos(),
             subnet,
             gateway,
             range: options.range,
@@ -244,7 +244,7 @@ pub fn default_id() -> String {
 }
 
 /// Returns the current time in nanoseconds since the Unix epoch.
-fn now() -> u64 {
+fn now_nanos() -> u64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }

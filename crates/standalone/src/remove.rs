@@ -62,7 +62,7 @@ impl Containers {
     }
 
     /// Releases the network resources from the container's last run and saves the updated settings.
-    pub(crate) async fn release(&self, id: &str) {
+    pub(crate) async fn release_and_save(&self, id: &str) {
         if let Some(settings) = self.release_network(id).await {
             self.save_settings(id, &settings).await;
         }
@@ -113,7 +113,7 @@ impl Containers {
         container: &ContainerState,
         settings: &Settings,
     ) -> Result<()> {
-        let sandbox = Self::sandbox(&container.id);
+        let sandbox = Self::sandbox_id(&container.id);
         self.net().await?.delete_sandbox(&sandbox).await?;
         // Release the addresses only after the sandbox has been deleted, so that no traffic reaches it.
         for allocated in self.inner.addresses.lock().values_mut() {

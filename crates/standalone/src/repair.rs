@@ -38,7 +38,7 @@ impl Containers {
             net.repair_networks().await.into_iter().for_each(log_repair);
         }
         for container in &running {
-            net.repair_sandbox(&Self::sandbox(&container.id))
+            net.repair_sandbox(&Self::sandbox_id(&container.id))
                 .await
                 .into_iter()
                 .for_each(log_repair);
@@ -48,7 +48,7 @@ impl Containers {
             tracing::warn!("DNS server for standalone containers exited; restarted it");
         }
         let needs_sockets = |id: &str| {
-            let sandbox = Self::sandbox(id);
+            let sandbox = Self::sandbox_id(id);
             check.without_sockets.iter().any(|(key, _)| key.starts_with(&sandbox))
         };
         for container in running.iter().filter(|container| needs_sockets(&container.id)) {

@@ -105,7 +105,7 @@ impl Containers {
             }
         }
         let network = self.reserve_network(container, settings).await?;
-        self.inner.host_names.refresh().await;
+        self.inner.host_resolv_conf.refresh().await;
         let pid = match &settings.pid {
             None => container.spec().pid.clone(),
             Some(other) => Sharing::Other(self.namespace_path(other, "pid")?),
@@ -136,15 +136,16 @@ impl Containers {
         let engine = &self.inner.engine;
         let (ready_tx, ready_rx) = oneshot::channel();
         let connect = async {
-            let connected = self.create_sandbox(container, settings).await;
+            let result = self.create_sandbox(container, settings).await;
             // The receiver is dropped if the setup has already failed.
-            let _ = ready_tx.send(connected.is_ok());
-            connected
+            let _ = ready_tx.send(result.is_ok());
+            result
         };
-        let connected = async { ready_rx.await.unwrap_or(false) };
-        let (connected, set_up) = tokio::join!(connect, engine.set_up_with(id, options, connected));
-        connected?;
-        set_up?;
+        let sandbox_ready = async { ready_rx.await.unwrap_or(false) };
+        let (sandbox_result, setup_result) =
+            tokio::join!(connect, engine.set_up_with(id, options, sandbox_ready));
+        sandbox_result?;
+        setup_result?;
         // Save again now that the host ports have been assigned.
         self.save_settings(id, settings).await;
         engine.start(id).await?;
@@ -173,7 +174,7 @@ impl Containers {
             NetworkMode::Host => return Ok(EngineNetwork::Host),
             NetworkMode::Container(other) => return self.shared_network(other),
         }
-        let file = self.net().await?.sandbox_path(&Self::sandbox(&container.id));
+        let file = self.net().await?.sandbox_path(&Self::sandbox_id(&container.id));
         Ok(EngineNetwork::Namespace(file))
     }
 
@@ -185,7 +186,7 @@ impl Containers {
     ) -> Result<()> {
         let (net, sandbox) = match settings.network {
             NetworkMode::Private | NetworkMode::None => {
-                (self.net().await?, Self::sandbox(&container.id))
+                (self.net().await?, Self::sandbox_id(&container.id))
             }
             NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
         };
@@ -194,9 +195,9 @@ impl Containers {
             return Ok(());
         }
         let ports = self.ports_to_publish(container, settings).await;
-        let mut first_free = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
+        let mut candidates = ports.iter().map(|port| port.published.0).collect::<Vec<_>>();
         let created = loop {
-            let host_ports = ports.iter().zip(&first_free).map(|(port, published)| HostPort {
+            let host_ports = ports.iter().zip(&candidates).map(|(port, published)| HostPort {
                 host_ip: port.host_ip,
                 published: *published,
                 target: port.target,
@@ -206,7 +207,7 @@ impl Containers {
                 net.create_sandbox(&sandbox, attachments(settings), host_ports.collect()).await;
             let Err(NetError::PortInUse { port, holder, .. }) = &result else { break result? };
             // Try the next port in the range.
-            let ranges = ports.iter().zip(&mut first_free);
+            let ranges = ports.iter().zip(&mut candidates);
             let range = ranges
                 .into_iter()
                 .find(|(range, candidate)| *candidate == port && **candidate < range.published.1);
@@ -241,10 +242,10 @@ impl Containers {
                 .address
                 .filter(|address| allocated.get(address).is_some_and(|owner| owner == id));
             endpoint.address = match endpoint.static_ipv4.or(current) {
-                Some(fixed) if is_taken(fixed) => {
+                Some(address) if is_taken(address) => {
                     return Err(ContainersError::Invalid("Address already in use".to_owned()));
                 }
-                Some(fixed) => Some(fixed),
+                Some(address) => Some(address),
                 None => network.first_free_address(is_taken),
             };
             let Some(address) = endpoint.address else {
@@ -259,10 +260,10 @@ impl Containers {
     /// Validates the container's static addresses. Networks that do not exist yet are skipped.
     pub(crate) fn validate_addresses(&self, settings: &Settings) -> Result<()> {
         for endpoint in &settings.endpoints {
-            if let (Some(fixed), Ok(network)) =
+            if let (Some(address), Ok(network)) =
                 (endpoint.static_ipv4, self.network(&endpoint.network))
             {
-                network.validate_static_address(fixed)?;
+                network.validate_static_address(address)?;
             }
         }
         Ok(())
@@ -270,15 +271,17 @@ impl Containers {
 
     /// Validates that the static IPv6 address is in the network's subnet and is not in use.
     fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
-        let Some(fixed) = endpoint.static_ipv6 else { return Ok(()) };
+        let Some(address) = endpoint.static_ipv6 else { return Ok(()) };
         let invalid = |message: String| Err(ContainersError::Invalid(message));
-        if !network.subnet6.is_some_and(|subnet| subnet.contains(&fixed)) {
+        if !network.subnet6.is_some_and(|subnet| subnet.contains(&address)) {
             let name = &network.name;
-            return invalid(format!("address {fixed} is not in an IPv6 subnet of network {name}"));
+            return invalid(format!(
+                "address {address} is not in an IPv6 subnet of network {name}"
+            ));
         }
         let mut peers = self.members(&network.id).into_iter().filter(|(other, _)| other.id != id);
-        match peers.find(|(_, peer)| network.address6(peer) == Some(fixed)) {
-            Some((other, _)) => invalid(format!("address {fixed} is in use by {}", other.name)),
+        match peers.find(|(_, peer)| network.address6(peer) == Some(address)) {
+            Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
             None => Ok(()),
         }
     }
@@ -366,7 +369,7 @@ impl Containers {
     }
 
     fn resolv_conf(&self, settings: &Settings, network: &EngineNetwork) -> Option<String> {
-        let host = self.inner.host_names.current();
+        let host = self.inner.host_resolv_conf.current();
         match network {
             EngineNetwork::Namespace(_) if settings.network != NetworkMode::None => {
                 Some(host.for_container(&settings.dns).to_string())
@@ -384,8 +387,8 @@ pub(crate) fn attachments(settings: &Settings) -> Vec<Attachment> {
             Some(network) => network.id.clone(),
             None => format!("{}{}", swarm_overlay_net::NODE_PREFIX, endpoint.network),
         };
-        let fixed6 = endpoint.static_ipv6.map(IpAddr::V6);
-        let extra = endpoint.link_local.iter().copied().chain(fixed6).collect();
+        let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
+        let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
         let (address, mac) = (IpAddr::V4(endpoint.address?), endpoint.mac);
         Some(Attachment { network_id, address, mac, extra })
     };

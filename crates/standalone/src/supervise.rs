@@ -68,7 +68,7 @@ impl Containers {
             .list_standalone()
             .into_iter()
             .filter(|container| container.phase == Phase::Running);
-        let used: BTreeSet<String> = running.map(|c| Self::sandbox(&c.id)).collect();
+        let used: BTreeSet<String> = running.map(|c| Self::sandbox_id(&c.id)).collect();
         let net = self.net().await?;
         for sandbox in net.sandboxes().await {
             if sandbox.starts_with(NODE_PREFIX) && !used.contains(&sandbox) {
@@ -128,7 +128,7 @@ impl Containers {
         for network in self.local_networks(settings).values() {
             net.apply(network.table()).await?;
         }
-        let sandbox = Self::sandbox(&container.id);
+        let sandbox = Self::sandbox_id(&container.id);
         net.create_sandbox(&sandbox, attachments(settings), settings.bound_ports.clone()).await?;
         self.update_dns_records(settings).await?;
         self.serve_dns(&container.id, settings).await
@@ -153,7 +153,7 @@ impl Containers {
             return;
         }
         if self.is_restarting(&container) {
-            self.release(id).await;
+            self.release_and_save(id).await;
             let uptime = entry
                 .state
                 .lock()
@@ -165,7 +165,7 @@ impl Containers {
         } else if Settings::from_container(&container).auto_remove {
             self.discard(id).await;
         } else {
-            self.release(id).await;
+            self.release_and_save(id).await;
         }
     }
 

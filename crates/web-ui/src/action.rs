@@ -97,7 +97,7 @@ async fn update_spec(
 async fn update(
     client: &Client,
     name: &str,
-    fill: impl Fn(Service, &mut UpdateServiceRequest) -> Result<(), Status>,
+    build_request: impl Fn(Service, &mut UpdateServiceRequest) -> Result<(), Status>,
 ) -> Result<(), CallError> {
     let mut attempt = 1;
     loop {
@@ -108,7 +108,7 @@ async fn update(
             version: service.meta.as_ref().and_then(|meta| meta.version),
             ..UpdateServiceRequest::default()
         };
-        fill(service, &mut request).map_err(CallError::Rejected)?;
+        build_request(service, &mut request).map_err(CallError::Rejected)?;
         match call!(client, update_service, request) {
             Err(error) if is_conflict(&error) && attempt < MAX_ATTEMPTS => attempt += 1,
             result => return result.map(drop),

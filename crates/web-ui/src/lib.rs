@@ -29,5 +29,5 @@ mod view;
 pub use connection::{Connect, Connection};
 pub use server::challenge::{Authenticator, Proof};
 pub use server::deploy::{Deploy, DeployFuture, Deployment};
-pub use server::{Busy, Server, ServerConfig};
+pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;

@@ -101,16 +101,16 @@ impl LiveViews {
         let (changes, heartbeats) = (channel.sender.subscribe(), self.0.heartbeats.subscribe());
         let missed =
             self.0.parse_state_id(state).and_then(|version| channel.changes_since(version));
-        let first = missed.unwrap_or_else(|| vec![reload_event()]);
-        let first = [Bytes::from_static(RETRY_FIELD)].into_iter().chain(first);
-        let first: Vec<Bytes> =
-            first.chain([heartbeat_event(&self.0.cache.sync_status().borrow())]).collect();
+        let initial = missed.unwrap_or_else(|| vec![reload_event()]);
+        let initial = [Bytes::from_static(RETRY_FIELD)].into_iter().chain(initial);
+        let initial: Vec<Bytes> =
+            initial.chain([heartbeat_event(&self.0.cache.sync_status().borrow())]).collect();
         // A client that missed changes must reload. Missed heartbeats are harmless.
         let changes =
             BroadcastStream::new(changes).map(|change| change.unwrap_or_else(|_| reload_event()));
         let heartbeats =
             BroadcastStream::new(heartbeats).filter_map(|heartbeat| ready(heartbeat.ok()));
-        let events = stream::iter(first).chain(stream::select(changes, heartbeats));
+        let events = stream::iter(initial).chain(stream::select(changes, heartbeats));
         events.map(move |event| {
             let _subscriber: &Subscriber = &subscriber;
             event
@@ -245,10 +245,10 @@ mod tests {
         let mut readers = [channel.sender.subscribe(), channel.sender.subscribe()];
         channel.publish(content(&[("a", "1"), ("b", "1")]), |n| n.to_string());
         channel.publish(content(&[("b", "2"), ("a", "1")]), |n| n.to_string());
-        let [one, other] = readers.each_mut().map(|reader| reader.try_recv().unwrap());
+        let [first, second] = readers.each_mut().map(|reader| reader.try_recv().unwrap());
         let data = r#"{"order":["b","a"],"fragments":[{"id":"b","html":"2"}]}"#;
-        assert_eq!(one, format!("event: patch\nid: 1\ndata: {data}\n\n"));
-        assert_eq!(one.as_ptr(), other.as_ptr());
+        assert_eq!(first, format!("event: patch\nid: 1\ndata: {data}\n\n"));
+        assert_eq!(first.as_ptr(), second.as_ptr());
     }
 
     #[tokio::test]

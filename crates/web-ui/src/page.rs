@@ -102,7 +102,7 @@ pub fn live(view: &View, title: &str, state: &str, content: &PageContent) -> Mar
     html! {
         div.page-header {
             h1 { (title) }
-            @if matches!(view, View::Map | View::Services | View::Events) { (filter()) }
+            @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
         }
         div #live class=(content.class) data-page=(view.path()) data-state=(state) {
             (PreEscaped(fragments))
@@ -111,7 +111,7 @@ pub fn live(view: &View, title: &str, state: &str, content: &PageContent) -> Mar
     }
 }
 
-fn filter() -> Markup {
+fn filter_input() -> Markup {
     html! {
         input #filter type="search" placeholder="Stack or service"
             aria-label="Filter by stack or service" autocomplete="off" spellcheck="false";

@@ -12,7 +12,7 @@ const HEIGHT: f64 = 48.0;
 /// Maximum number of points per chart. More points would not be distinguishable.
 const MAX_POINTS: usize = 120;
 /// Interval without samples, in nanoseconds, that is drawn as a gap.
-const GAP_THRESHOLD: i64 = 90 * 1_000_000_000;
+const GAP_THRESHOLD_NS: i64 = 90 * 1_000_000_000;
 const NANOS_PER_CPU: f64 = 1e9;
 
 /// Unit of a chart's values.
@@ -66,7 +66,7 @@ impl Chart {
                 figcaption { (self.title)
                     " " b { (self.unit.format(newest)) } " " small { (scale) } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
-                    aria-label=(label) { path d=(path(&points, top)) {} }
+                    aria-label=(label) { path d=(svg_path(&points, top)) {} }
                 small { (time(samples.first().and_then(|sample| sample.timestamp.as_ref())))
                     " ago" }
             }
@@ -75,7 +75,7 @@ impl Chart {
 }
 
 /// Builds the SVG path, downsampling to the maximum of each bucket to preserve peaks.
-fn path(points: &[(i64, u64)], top: u64) -> String {
+fn svg_path(points: &[(i64, u64)], top: u64) -> String {
     let (Some((first, _)), Some((last, _))) = (points.first(), points.last()) else {
         return String::new();
     };
@@ -86,7 +86,8 @@ fn path(points: &[(i64, u64)], top: u64) -> String {
         let value = bucket.iter().map(|(_, value)| *value).max().unwrap_or(0);
         let x = (timestamp - first) as f64 / span * WIDTH;
         let y = HEIGHT - (value as f64 / top.max(1) as f64).min(1.0) * (HEIGHT - 2.0) - 1.0;
-        let is_new_segment = previous.is_none_or(|previous| bucket[0].0 - previous > GAP_THRESHOLD);
+        let is_new_segment =
+            previous.is_none_or(|previous| bucket[0].0 - previous > GAP_THRESHOLD_NS);
         path += &format!("{}{x:.1} {y:.1}", if is_new_segment { 'M' } else { 'L' });
         previous = Some(*timestamp);
     }
@@ -102,15 +103,15 @@ mod tests {
     #[test]
     fn path_has_gaps_for_missing_samples() {
         let points = [(0, 0), (10 * SECOND, 50), (200 * SECOND, 100)];
-        assert_eq!(path(&points, 100), "M0.0 47.0L12.0 24.0M240.0 1.0");
-        assert_eq!(path(&[], 100), "");
+        assert_eq!(svg_path(&points, 100), "M0.0 47.0L12.0 24.0M240.0 1.0");
+        assert_eq!(svg_path(&[], 100), "");
     }
 
     #[test]
     fn downsampling_preserves_short_peaks() {
         let mut points: Vec<(i64, u64)> = (0..10_000).map(|n| (n * SECOND, 0)).collect();
         points[5000].1 = 7;
-        let path = path(&points, 7);
+        let path = svg_path(&points, 7);
         assert!(path.contains(" 1.0") && path.len() < MAX_POINTS * 16, "{path}");
     }
 }

@@ -57,7 +57,7 @@ struct RemoteAddr(Option<SocketAddr>);
 
 /// Whether a connection is serving an authenticated request. Other connections can be evicted.
 #[derive(Debug, Clone, Default)]
-pub struct Busy(pub Arc<AtomicBool>);
+pub struct BusyFlag(pub Arc<AtomicBool>);
 
 /// Web UI server configuration.
 pub struct ServerConfig {
@@ -117,8 +117,12 @@ impl Server {
     }
 
     /// Serves a browser connection from `remote_addr` until it closes.
-    pub async fn serve_connection<S>(&self, stream: S, remote_addr: Option<SocketAddr>, busy: Busy)
-    where
+    pub async fn serve_connection<S>(
+        &self,
+        stream: S,
+        remote_addr: Option<SocketAddr>,
+        busy: BusyFlag,
+    ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let router = self.router().layer(Extension(RemoteAddr(remote_addr))).layer(Extension(busy));

@@ -10,7 +10,7 @@ const PACKET_SIZE: usize = 1440;
 const BUFFER_SIZE: usize = 2048;
 
 /// Measures the encrypt-and-decrypt throughput of the calling thread, in bits per second.
-pub fn rate(duration: Duration) -> f64 {
+pub fn measure_throughput(duration: Duration) -> f64 {
     let (mut initiator, mut responder) = session();
     let (mut encrypted, mut decrypted) = ([0; BUFFER_SIZE], [0; BUFFER_SIZE]);
     let (start, packet, mut count) = (Instant::now(), packet(), 0);
@@ -66,6 +66,6 @@ mod tests {
 
     #[test]
     fn encrypted_packets_can_be_decrypted() {
-        assert!(rate(Duration::from_millis(20)) > 0.0);
+        assert!(measure_throughput(Duration::from_millis(20)) > 0.0);
     }
 }

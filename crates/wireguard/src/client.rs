@@ -9,9 +9,9 @@ use std::time::Duration;
 use crate::protocol::{Request, Status};
 
 /// File name of the control socket.
-const SOCKET: &str = "control.sock";
+const SOCKET_NAME: &str = "control.sock";
 /// Response timeout.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to the tunnel process.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct Client {
 impl Client {
     /// Connects to the process that serves `dir`.
     pub fn connect(dir: &Path) -> io::Result<Self> {
-        Ok(Self { stream: swarm_supervisor::connect(&socket_path(dir), TIMEOUT)? })
+        Ok(Self { stream: swarm_supervisor::connect(&socket_path(dir), RESPONSE_TIMEOUT)? })
     }
 
     /// Sends a request with an optional file descriptor and waits for the response.
@@ -43,5 +43,5 @@ impl Client {
 
 /// Returns the path of the control socket in `dir`.
 pub(crate) fn socket_path(dir: &Path) -> PathBuf {
-    dir.join(SOCKET)
+    dir.join(SOCKET_NAME)
 }

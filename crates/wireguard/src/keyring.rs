@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 3;
 
 /// A key that belongs to this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct OwnKey {
+pub struct KeyringEntry {
     /// The private key.
     pub private: PrivateKey,
     /// Epoch of the newest secret when the key was generated.
@@ -55,10 +55,10 @@ pub struct Epochs {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Keyring {
     /// Keys, newest first.
-    pub keys: Vec<OwnKey>,
+    pub keys: Vec<KeyringEntry>,
 }
 
-impl OwnKey {
+impl KeyringEntry {
     /// Returns the public key and its epoch.
     pub fn node_key(&self) -> NodeKey {
         NodeKey { public: self.private.public(), epoch: self.epoch }
@@ -79,7 +79,7 @@ impl Keyring {
         let newest = self.keys.first();
         if newest.is_none_or(|key| key.epoch < epochs.newest) {
             let private = PrivateKey::new(random());
-            self.keys.insert(0, OwnKey { private, epoch: epochs.newest, created_at: now });
+            self.keys.insert(0, KeyringEntry { private, epoch: epochs.newest, created_at: now });
             self.keys.truncate(MAX_KEYS);
             return true;
         }

@@ -60,7 +60,11 @@ pub enum Incoming {
 
 impl Mesh {
     /// Builds a mesh for a new configuration, reusing existing tunnels. `index` allocates indexes for new tunnels.
-    pub fn reconfigured(&self, desired: &protocol::Mesh, mut index: impl FnMut() -> u32) -> Self {
+    pub fn reconfigured(
+        &self,
+        desired: &protocol::Mesh,
+        mut next_index: impl FnMut() -> u32,
+    ) -> Self {
         let keys: Vec<_> = desired.keys.iter().map(|key| self.local_key(key)).collect();
         let mut mesh = Self {
             digest: protocol::digest(desired),
@@ -76,7 +80,7 @@ impl Mesh {
                 let existing = old.and_then(|p| p.tunnel(pair));
                 existing.or_else(|| {
                     let key = mesh.keys.iter().find(|key| key.public == pair.local)?;
-                    Some(Arc::new(Tunnel::new(key, pair, index() & MAX_INDEX)))
+                    Some(Arc::new(Tunnel::new(key, pair, next_index() & MAX_INDEX)))
                 })
             });
             let peer = Arc::new(Peer::new(peer, tunnels.collect(), old.map(|p| &**p)));
@@ -138,7 +142,7 @@ impl Mesh {
                 return Incoming::Unknown;
             };
             let is_match = |(_, tunnel): &&(Arc<Peer>, Arc<Tunnel>)| {
-                tunnel.own == key.public && *tunnel.peer.bytes() == half.peer_static_public
+                tunnel.local == key.public && *tunnel.peer.bytes() == half.peer_static_public
             };
             if let Some((peer, tunnel)) = self.tunnels.values().find(is_match) {
                 return Incoming::Tunnel(peer.clone(), tunnel.clone());
@@ -153,7 +157,7 @@ impl Mesh {
         if let Some(existing) = self.keys.iter().find(|existing| existing.public == public) {
             return existing.clone();
         }
-        let (secret, x25519_public) = (key.secret(), public.point());
+        let (secret, x25519_public) = (key.secret(), public.to_x25519());
         let limiter = RateLimiter::new(&x25519_public, HANDSHAKES_PER_SECOND);
         let unlimited = Arc::new(RateLimiter::new(&x25519_public, u64::MAX));
         Arc::new(LocalKey { public, secret, x25519_public, limiter, unlimited })

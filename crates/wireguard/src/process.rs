@@ -71,19 +71,20 @@ pub(crate) struct Config {
 
 /// Serves daemon requests on the control socket in `dir`. Blocks until a stop request is received.
 pub fn run(dir: &Path) -> Result<(), ProcessError> {
-    let system = |operation: &str| {
+    let system_error = |operation: &str| {
         let operation = format!("{operation} {}", dir.display());
         move |source| ProcessError::System { operation, source }
     };
-    std::fs::create_dir_all(dir).map_err(system("create"))?;
+    std::fs::create_dir_all(dir).map_err(system_error("create"))?;
     let _lock = lock(dir)?;
-    let listener = listen::listen(dir).map_err(system("listen in"))?;
-    let process = Process::new().map_err(system("initialize workers for"))?;
+    let listener = listen::listen(dir).map_err(system_error("listen in"))?;
+    let process = Process::new().map_err(system_error("initialize workers for"))?;
     let process = Arc::new(process);
-    Workers::start(&process).map_err(system("start workers for"))?;
+    Workers::start(&process).map_err(system_error("start workers for"))?;
     let timer_process = process.clone();
-    spawn("timers", move || timers::run(&timer_process)).map_err(system("start timers for"))?;
-    listen::serve(dir, listener, &process).map_err(system("listen in"))?;
+    spawn("timers", move || timers::run(&timer_process))
+        .map_err(system_error("start timers for"))?;
+    listen::serve(dir, listener, &process).map_err(system_error("listen in"))?;
     Ok(())
 }
 

@@ -25,7 +25,7 @@ pub fn check(cluster: &Cluster, services: &[String]) {
             services.iter().all(|name| expected.services.contains_key(name)),
             "all services should be on the network"
         );
-        let nodes = cluster.lab().nodes().iter().map(|host| host.name.as_str());
+        let nodes = cluster.lab().hosts().iter().map(|host| host.name.as_str());
         let mismatches: Vec<String> =
             nodes.flat_map(|node| expected.differences(cluster, node)).collect();
         if mismatches.is_empty() { Ok(()) } else { Err(format!("{mismatches:#?}")) }
@@ -81,7 +81,7 @@ impl ExpectedState {
     /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for local ones.
     fn routes(&self, node: &str) -> Addresses {
         let tasks = self.services.values().flat_map(|(_, tasks)| tasks);
-        let to = |(address, host): (&String, &String)| {
+        let format_route = |(address, host): (&String, &String)| {
             if host == node {
                 address.clone()
             } else {
@@ -89,7 +89,7 @@ impl ExpectedState {
             }
         };
         let peers = self.nodes.iter().filter(|(host, _)| *host != node);
-        tasks.map(to).chain(peers.map(|(_, address)| address.clone())).collect()
+        tasks.map(format_route).chain(peers.map(|(_, address)| address.clone())).collect()
     }
 }
 

@@ -105,11 +105,11 @@ fn builds_and_exports_multi_platform_images() {
     let dockerfile = "FROM scratch AS files\nCOPY Dockerfile /\n\
         FROM scratch\nARG TARGETARCH\nCOPY --from=files Dockerfile /$TARGETARCH\n";
     docker.write(&[("app/Dockerfile", dockerfile)]);
-    let both = "--platform linux/amd64,linux/arm64";
-    docker.run(&format!("docker build {both} -o out app")).ok();
+    let platforms = "--platform linux/amd64,linux/arm64";
+    docker.run(&format!("docker build {platforms} -o out app")).ok();
     let files = "linux_amd64/amd64\nlinux_arm64/arm64";
     assert_eq!(docker.run("cd out; ls -d */*").ok(), files);
-    docker.run(&format!("docker build {both} -o type=tar,dest=both.tar app")).ok();
+    docker.run(&format!("docker build {platforms} -o type=tar,dest=both.tar app")).ok();
     assert_eq!(docker.run("tar -tf both.tar | grep /a").ok(), files);
 
     for kind in ["oci", "docker"] {
@@ -120,7 +120,7 @@ fn builds_and_exports_multi_platform_images() {
     }
     let Some(_registry) = Registry::start(&docker.cluster, "m1") else { return };
     let (image, second) = (format!("{REGISTRY}/all:1"), format!("{REGISTRY}/all:2"));
-    docker.run(&format!("docker build {both} --push -t {image} -t {second} app")).ok();
+    docker.run(&format!("docker build {platforms} --push -t {image} -t {second} app")).ok();
     let inspect = |name: &str| docker.cluster.ctl("m1", &["manifest", "inspect", name]).ok();
     assert!(inspect(&image).contains("\"arm64\""), "{}", inspect(&image));
     assert_eq!(inspect(&second), inspect(&image));
@@ -151,7 +151,7 @@ fn reports_error_lines_and_rejects_unsupported_options() {
                 until grep -q ' started$' output; do sleep 0.1; done; docker ps -aq; kill $!";
     assert_ne!(docker.run(line).ok(), "");
     eventually("the build container is removed", || match docker.run("docker ps -aq").ok() {
-        none if none.is_empty() => Ok(()),
+        ids if ids.is_empty() => Ok(()),
         remaining => Err(remaining),
     });
 }

@@ -22,7 +22,7 @@ fuzz_target!(|input: &[u8]| {
         }
         for image in loaded {
             let image = store.get(&image.digest).await.expect("loaded image should exist");
-            store.unpacked(&image).await?;
+            store.layer_dirs(&image).await?;
         }
         Ok(())
     });

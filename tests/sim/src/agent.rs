@@ -131,10 +131,10 @@ impl Agent {
                         tokio::time::sleep(self.world.millis(500..9000)).await;
                         return Err(Status::unavailable("agent disconnected"));
                     }
-                    let session_id_now = session_id.clone();
-                    let beat =
-                        HeartbeatRequest { session_id: session_id_now, ..Default::default() };
-                    dispatcher.heartbeat(self.request(beat)).await?;
+                    let heartbeat_session = session_id.clone();
+                    let heartbeat =
+                        HeartbeatRequest { session_id: heartbeat_session, ..Default::default() };
+                    dispatcher.heartbeat(self.request(heartbeat)).await?;
                     let skipped = 0..=self.faults.skipped_ticks;
                     let idle = self.world.with_rng(|rng| rng.random_range(skipped));
                     if idle == 0 || !self.world.faults_enabled() {

@@ -28,10 +28,10 @@ impl Options {
             let mut value =
                 || args.next().ok_or_else(|| format!("{arg} requires a value\n{}", usage()));
             match arg.as_str() {
-                "--seed" => options.seed = number(arg, value()?)?,
-                "--seeds" => options.seeds = number(arg, value()?)?.max(1),
+                "--seed" => options.seed = parse_number(arg, value()?)?,
+                "--seeds" => options.seeds = parse_number(arg, value()?)?.max(1),
                 "--scenario" => options.scenario = value()?.clone(),
-                "--storm" => options.storm_secs = number(arg, value()?)?,
+                "--storm" => options.storm_secs = parse_number(arg, value()?)?,
                 "--verbose" => options.verbose = true,
                 _ => return Err(format!("unknown option {arg}\n{}", usage())),
             }
@@ -44,7 +44,7 @@ impl Options {
     }
 }
 
-fn number(option: &str, value: &str) -> Result<u64, String> {
+fn parse_number(option: &str, value: &str) -> Result<u64, String> {
     value.parse().map_err(|_| format!("{option} {value}: not a number"))
 }
 

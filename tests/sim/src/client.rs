@@ -97,9 +97,9 @@ impl Client {
         if let Some(instance) = self.world.instance(self.target) {
             return Some((self.target, instance));
         }
-        let up = self.world.running_hosts();
-        let index = self.world.with_rng(|rng| rng.random_range(0..up.len().max(1)));
-        self.target = *up.get(index)?;
+        let running = self.world.running_hosts();
+        let index = self.world.with_rng(|rng| rng.random_range(0..running.len().max(1)));
+        self.target = *running.get(index)?;
         Some((self.target, self.world.instance(self.target)?))
     }
 

@@ -15,7 +15,7 @@ use crate::world::World;
 /// Injects random faults until `stop` is cancelled.
 pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
-    let changing = Arc::new(tokio::sync::Mutex::new(()));
+    let membership_lock = Arc::new(tokio::sync::Mutex::new(()));
     while !stop.is_cancelled() {
         let delay = world.millis(200..2500);
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
@@ -42,10 +42,10 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 tasks.spawn(async move { fill_disk(&world, host).await });
             }
             _ => {
-                let (world, changing) = (Arc::clone(&world), Arc::clone(&changing));
+                let (world, membership_lock) = (Arc::clone(&world), Arc::clone(&membership_lock));
                 tasks.spawn(async move {
                     // Allow only one membership change at a time.
-                    let Ok(_guard) = changing.try_lock() else { return };
+                    let Ok(_guard) = membership_lock.try_lock() else { return };
                     change_membership(&world, host).await;
                 });
             }
@@ -72,10 +72,10 @@ async fn fill_disk(world: &World, host: usize) {
 }
 
 async fn crash_all(world: &Arc<World>) {
-    let up = world.running_hosts();
-    up.iter().for_each(|host| world.crash(*host));
+    let running = world.running_hosts();
+    running.iter().for_each(|host| world.crash(*host));
     tokio::time::sleep(downtime(world)).await;
-    for host in up {
+    for host in running {
         world.start(host).await;
     }
 }
@@ -121,8 +121,8 @@ fn names(hosts: &[usize]) -> String {
 
 fn degrade_network(world: &World) {
     let (loss, duplication, spike, max_latency) = world.with_rng(|rng| {
-        let small = |rng: &mut rand::rngs::StdRng| rng.random_range(0.0..0.15);
-        (small(rng), small(rng), small(rng), rng.random_range(4..60))
+        let probability = |rng: &mut rand::rngs::StdRng| rng.random_range(0.0..0.15);
+        (probability(rng), probability(rng), probability(rng), rng.random_range(4..60))
     });
     world.trace.record(format!(
         "network degraded: loss {loss:.3}, duplication {duplication:.3}, spikes {spike:.3}, \

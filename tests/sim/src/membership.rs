@@ -103,12 +103,13 @@ pub async fn remove(world: &Arc<World>, host: usize) {
 /// safe to lose a disk.
 pub fn is_intact(world: &World) -> bool {
     let members = members(world);
-    let runs = |m: &MemberState| {
+    let is_running = |m: &MemberState| {
         let host = index_from_node_id(&m.member.node_id);
         let instance = host.and_then(|host| world.instance(host));
         instance.and_then(|instance| instance.replica.raft_id()) == Some(m.member.raft_id)
     };
-    members.iter().filter(|m| m.voter).count() >= 3 && members.iter().all(|m| m.voter && runs(m))
+    members.iter().filter(|m| m.voter).count() >= 3
+        && members.iter().all(|m| m.voter && is_running(m))
 }
 
 /// Wipes a member's disk and rejoins it with a new Raft ID.

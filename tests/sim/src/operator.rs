@@ -80,10 +80,10 @@ async fn random_action(
     let name = format!("s{number}");
     let list =
         control.list_services(Request::new(ListServicesRequest::default())).await?.into_inner();
-    let named = |s: &&Service| {
+    let has_name = |s: &&Service| {
         s.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).is_some_and(|a| a.name == name)
     };
-    let Some(service) = list.services.iter().find(named) else {
+    let Some(service) = list.services.iter().find(has_name) else {
         let mut spec = spec(&name, replicas, count);
         if workload == Workload::Constrained {
             add_constraints(&mut spec, number);
@@ -122,14 +122,14 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
     let nodes =
         control.list_nodes(Request::new(ListNodesRequest::default())).await?.into_inner().nodes;
     let workers: Vec<Node> = nodes.into_iter().filter(|n| n.role() == NodeRole::Worker).collect();
-    let drained =
+    let is_drained =
         |n: &&Node| n.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Drain);
     let index = world.with_rng(|rng| rng.random_range(0..workers.len().max(1)));
-    let Some(node) = workers.iter().find(drained).or_else(|| workers.get(index)) else {
+    let Some(node) = workers.iter().find(is_drained).or_else(|| workers.get(index)) else {
         return Ok("found no worker".to_owned());
     };
     let mut spec = node.spec.clone().unwrap_or_default();
-    let drains = !drained(&node);
+    let drains = !is_drained(&node);
     spec.set_availability(if drains { NodeAvailability::Drain } else { NodeAvailability::Active });
     let version = node.meta.as_ref().and_then(|meta| meta.version);
     let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };

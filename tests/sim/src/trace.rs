@@ -19,12 +19,12 @@ pub struct Trace {
 struct Inner {
     hasher: DefaultHasher,
     count: u64,
-    last: VecDeque<String>,
+    recent: VecDeque<String>,
 }
 
 impl Trace {
     pub fn new(verbose: bool) -> Self {
-        let inner = Inner { hasher: DefaultHasher::new(), count: 0, last: VecDeque::new() };
+        let inner = Inner { hasher: DefaultHasher::new(), count: 0, recent: VecDeque::new() };
         Self { start: Instant::now(), verbose, inner: Mutex::new(inner) }
     }
 
@@ -42,10 +42,10 @@ impl Trace {
         let mut inner = self.inner.lock();
         line.hash(&mut inner.hasher);
         inner.count += 1;
-        if inner.last.len() == TAIL_LEN {
-            inner.last.pop_front();
+        if inner.recent.len() == TAIL_LEN {
+            inner.recent.pop_front();
         }
-        inner.last.push_back(line);
+        inner.recent.push_back(line);
     }
 
     /// Returns the number of events and a hash of all of them.
@@ -57,6 +57,6 @@ impl Trace {
     /// Returns the most recent events, oldest first.
     pub fn tail(&self) -> Vec<String> {
         let inner = self.inner.lock();
-        inner.last.iter().cloned().collect()
+        inner.recent.iter().cloned().collect()
     }
 }

@@ -221,7 +221,7 @@ impl World {
             view: &view,
             digest,
         };
-        let outcome = self.invariants.lock().observe(&obs);
+        let outcome = self.invariants.lock().obs(&obs);
         if restarted
             || observed.status.is_leader != status.is_leader
             || observed.status.voters != status.voters

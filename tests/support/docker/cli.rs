@@ -16,7 +16,7 @@ pub struct DockerCli {
 
 impl DockerCli {
     /// Creates a CLI for `node`. Returns `None` and prints a skip message if `docker` is not installed.
-    pub fn on(cluster: &Cluster, node: &str) -> Option<Self> {
+    pub fn for_node(cluster: &Cluster, node: &str) -> Option<Self> {
         let host = format!("unix://{}", cluster.docker_socket(node).display());
         Some(Self { binary: find_tool("docker")?, host })
     }

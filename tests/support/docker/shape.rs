@@ -115,9 +115,9 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
 
 /// Plain strings may be empty on either side; timestamps, addresses and IDs may not.
 fn is_compatible(reference: &str, actual: &str) -> bool {
-    let plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
+    let is_plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
     let actual: Vec<&str> = actual.split('|').collect();
-    (plain(reference) && actual.iter().all(|format| plain(format)))
+    (is_plain(reference) && actual.iter().all(|format| is_plain(format)))
         || reference.split('|').any(|format| actual.contains(&format))
 }
 

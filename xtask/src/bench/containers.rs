@@ -43,7 +43,7 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
     process::capture(&mut docker(&["rm", "-f", "bench"]))?;
     let starts = (0..RUNS).map(|_| {
         let id = process::capture(&mut docker(&["create", IMAGE, "sleep", "86397"]))?;
-        let seconds = start(&socket, id.trim());
+        let seconds = measure_start(&socket, id.trim());
         process::capture(&mut docker(&["rm", "-f", id.trim()]))?;
         seconds
     });
@@ -68,7 +68,7 @@ fn timed(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
 }
 
 /// Starts a container through the API and returns the latency in milliseconds.
-fn start(socket: &Path, id: &str) -> Result<f64> {
+fn measure_start(socket: &Path, id: &str) -> Result<f64> {
     let mut stream = UnixStream::connect(socket).context("failed to connect to the engine")?;
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let start_time = Instant::now();

@@ -158,7 +158,7 @@ pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Resul
     })?;
     let image = format!("{REGISTRY}/large");
     process::capture(&mut docker(&["build", "-q", "-t", &image, &large]))?;
-    let _registry = Registry::start(dir, system.daemon()?)?;
+    let _registry = Registry::start(dir, system.daemon_pid()?)?;
     let push = time_command(docker(&["push", &image]))?;
     process::capture(&mut docker(&["rmi", &image]))?;
     process::capture(&mut docker(&["builder", "prune", "-af"]))?;
@@ -180,16 +180,17 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
         setup::install(&missing)?;
     }
     let (root, run) = (dir.path("containers"), dir.path("run"));
-    let stored = |image: &str| format!("containers-storage:[overlay@{root}+{run}]{image}");
+    let storage_ref = |image: &str| format!("containers-storage:[overlay@{root}+{run}]{image}");
     // Pull into empty storage, because existing layers would be skipped.
-    let empty = |image: &str| format!("containers-storage:[overlay@{root}-2+{run}-2]{image}");
+    let empty_storage_ref =
+        |image: &str| format!("containers-storage:[overlay@{root}-2+{run}-2]{image}");
     let copy = |from: &str, to: &str| {
         let mut command = Command::new("skopeo");
         command.args(["copy", "-q", "--src-tls-verify=false", "--dest-tls-verify=false", from, to]);
         command
     };
     let archive = format!("docker-archive:{base}");
-    process::capture(&mut copy(&archive, &stored("localhost/busybox:latest")))?;
+    process::capture(&mut copy(&archive, &storage_ref("localhost/busybox:latest")))?;
     let buildah = |flags: &[&str], image: &str, path: &str| {
         let mut command = Command::new("buildah");
         command.args(["--root", &root, "--runroot", &run, "--storage-driver", "overlay"]);
@@ -202,9 +203,9 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     measure_builds("buildah", report, |flags| buildah(flags, "small", &small))?;
     process::capture(&mut buildah(&[], "large", &large))?;
     let _registry = Registry::start(dir, std::process::id())?;
-    let (local, remote) = (stored("localhost/large"), format!("docker://{REGISTRY}/large"));
+    let (local, remote) = (storage_ref("localhost/large"), format!("docker://{REGISTRY}/large"));
     let push = time_command(copy(&local, &remote))?;
-    let pull = time_command(copy(&remote, &empty("localhost/large")))?;
+    let pull = time_command(copy(&remote, &empty_storage_ref("localhost/large")))?;
     report_throughput("skopeo", report, push, pull);
     Ok(())
 }

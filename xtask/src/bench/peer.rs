@@ -106,7 +106,7 @@ impl System for Docker {
         Ok(command)
     }
 
-    fn daemon(&self) -> Result<u32> {
+    fn daemon_pid(&self) -> Result<u32> {
         first_daemon(&memory::processes()).map(|daemon| daemon.pid)
     }
 
@@ -130,8 +130,9 @@ impl System for Docker {
         let all = memory::processes();
         let daemon = first_daemon(&all)?;
         let pids_named = |name: &str| -> Vec<u32> {
-            let same = all.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);
-            same.map(|p| p.pid).collect()
+            let matching =
+                all.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);
+            matching.map(|p| p.pid).collect()
         };
         let mut daemons = pids_named("containerd");
         daemons.push(daemon.pid);

@@ -36,9 +36,9 @@ impl Metric {
 
     /// Creates the metric for the seconds from `service create` until all tasks are running.
     pub fn speed(system: &'static str, nodes: usize, tasks: usize, values: Vec<f64>) -> Self {
-        let on = if nodes == 1 { "one node".into() } else { format!("{nodes} nodes") };
+        let location = if nodes == 1 { "one node".into() } else { format!("{nodes} nodes") };
         Self {
-            measure: format!("create to running: {tasks} on {on}"),
+            measure: format!("create to running: {tasks} on {location}"),
             system,
             unit: "s".into(),
             values,

@@ -32,7 +32,7 @@ pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
     let sample = SAMPLE_SIZE.min(services / 2);
     let (mut first, mut last) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {
-        let seconds = start(system, services)?;
+        let seconds = measure_start_times(system, services)?;
         first.extend(&seconds[..sample]);
         last.extend(&seconds[services - sample..]);
     }
@@ -49,7 +49,7 @@ pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
 }
 
 /// Creates a new cluster and returns the start time of each service in seconds.
-fn start(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
+fn measure_start_times(system: &mut Swarmd, services: usize) -> Result<Vec<f64>> {
     system.up(NODES)?;
     process::capture(&mut system.client(&NETWORK)?)?;
     measure::warm_up(system, NODES)?;

@@ -24,7 +24,7 @@ pub trait System {
     /// Returns a CLI command for the first node. All systems accept the same commands.
     fn client(&self, args: &[&str]) -> Result<Command>;
     /// Returns the PID of the first node's daemon.
-    fn daemon(&self) -> Result<u32>;
+    fn daemon_pid(&self) -> Result<u32>;
     /// Returns the path of the first node's Docker API socket.
     fn docker_socket(&self) -> Result<PathBuf>;
     /// Returns additional flags for `service create`.
@@ -59,26 +59,26 @@ impl System for Swarmd {
     fn up(&mut self, nodes: usize) -> Result<()> {
         self.down();
         self.up = true;
-        process::run(&mut self.lab.lab(&["up", "--managers", &nodes.to_string()]))?;
+        process::run(&mut self.lab.command(&["up", "--managers", &nodes.to_string()]))?;
         let image = self.image.to_str().context("target directory path is not valid UTF-8")?;
         for host in self.lab.hosts()? {
             let load = ["image", "load", "--quiet", "-i", image];
-            process::capture(&mut self.lab.on(&host.name, &load)?)?;
+            process::capture(&mut self.lab.node_command(&host.name, &load)?)?;
         }
         Ok(())
     }
 
     fn down(&mut self) {
         // Also cleans up after an interrupted run.
-        let _ = process::succeeds(&mut self.lab.lab(&["down"]));
+        let _ = process::succeeds(&mut self.lab.command(&["down"]));
         self.up = false;
     }
 
     fn client(&self, args: &[&str]) -> Result<Command> {
-        self.lab.on("m1", args)
+        self.lab.node_command("m1", args)
     }
 
-    fn daemon(&self) -> Result<u32> {
+    fn daemon_pid(&self) -> Result<u32> {
         let hosts = self.lab.hosts()?;
         let first = hosts.iter().find(|host| host.name == "m1").context("node m1 not found")?;
         first.pid.context("swarmd is not running on m1")
@@ -99,7 +99,7 @@ impl System for Swarmd {
                 && process.args.iter().any(|w| w.contains(&node_dir))
         });
         Ok(MemoryUsage::measure(
-            &[self.daemon()?],
+            &[self.daemon_pid()?],
             &shims.map(|process| process.pid).collect::<Vec<_>>(),
         ))
     }

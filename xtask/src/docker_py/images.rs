@@ -58,13 +58,13 @@ fn import(lab: &Lab, node: &str, root: &Path) -> Result<()> {
     let mut child = pack.spawn().context("failed to run tar")?;
     let archive = child.stdout.take().context("tar stdout is not piped")?;
     let args = ["image", "import", "--change", "CMD [\"sh\"]", "-", NAMES[0]];
-    let imported = process::run(lab.on(node, &args)?.stdin(archive));
+    let imported = process::run(lab.node_command(node, &args)?.stdin(archive));
     if !child.wait().context("failed to wait for tar")?.success() {
         bail!("tar failed to archive {}", root.display());
     }
     imported?;
     for name in &NAMES[1..] {
-        process::run(&mut lab.on(node, &["image", "tag", NAMES[0], name])?)?;
+        process::run(&mut lab.node_command(node, &["image", "tag", NAMES[0], name])?)?;
     }
     Ok(())
 }

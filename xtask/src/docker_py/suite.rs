@@ -62,7 +62,7 @@ impl Suite {
     }
 
     /// Runs the tests against the daemon on `socket`. Returns the tests that did not pass, with the reasons.
-    pub fn failures(&self, area: &str, tests: &[String], socket: &Path) -> Result<Vec<String>> {
+    pub fn run(&self, area: &str, tests: &[String], socket: &Path) -> Result<Vec<String>> {
         let home = self.dir.join("home");
         // Leftovers from an interrupted run would affect the tests.
         if home.exists() {

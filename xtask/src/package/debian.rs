@@ -75,8 +75,8 @@ fn required_glibc(bin_dir: &Path) -> Result<String> {
 
 /// Extracts versions from symbol annotations such as `(GLIBC_2.34)`.
 fn glibc_versions(symbols: &str) -> impl Iterator<Item = Vec<u32>> {
-    let named = symbols.split("GLIBC_").skip(1);
-    named.filter_map(|rest| {
+    let suffixes = symbols.split("GLIBC_").skip(1);
+    suffixes.filter_map(|rest| {
         let version = rest.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
         version.split('.').map(|part| part.parse().ok()).collect()
     })

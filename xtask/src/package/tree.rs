@@ -15,7 +15,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/site-functions/_swarmctl"),
     ("fish", "share/fish/vendor_completions.d/swarmctl.fish"),
 ];
-const MANUAL: &str = "share/man/man1";
+const MAN_DIR: &str = "share/man/man1";
 /// Path of the systemd unit, relative to the prefix.
 pub const UNIT: &str = "lib/systemd/system/swarmd.service";
 /// Script that installs the tree. The script itself is not installed.
@@ -77,7 +77,7 @@ impl Tree {
             let script = process::capture(swarmctl().args(["completion", shell]))?;
             fs::write(self.prepare_path(path)?, script)?;
         }
-        let pages = self.root.join(MANUAL);
+        let pages = self.root.join(MAN_DIR);
         fs::create_dir_all(&pages)?;
         process::capture(swarmctl().arg("manual").arg(&pages)).map(drop)
     }

@@ -68,13 +68,13 @@ pub fn disable_services(packages: &[&str]) {
 mod tests {
     use super::*;
 
-    fn code(pid: u32) -> Option<i32> {
+    fn exit_code(pid: u32) -> Option<i32> {
         Command::new("sh").args(["-c", &script(pid)]).status().unwrap().code()
     }
 
     #[test]
     fn policy_expires_with_its_process() {
-        assert_eq!(code(std::process::id()), Some(101));
-        assert_eq!(code(u32::MAX), Some(0));
+        assert_eq!(exit_code(std::process::id()), Some(101));
+        assert_eq!(exit_code(u32::MAX), Some(0));
     }
 }

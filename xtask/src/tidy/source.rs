@@ -147,20 +147,20 @@ impl Source {
         let base = self.module_dir();
         let declared =
             self.outline.modules.iter().filter(|m| m.is_external && self.in_test(m.line));
-        let path_of = |module: &Module| {
+        let module_path = |module: &Module| {
             let parts = module.parents.iter().chain([&module.name]).map(String::as_str);
             std::iter::once(base.as_str()).chain(parts).collect::<Vec<_>>().join("/")
         };
-        declared.map(path_of).collect()
+        declared.map(module_path).collect()
     }
 
     /// Returns the directory that contains this file's submodules.
     fn module_dir(&self) -> String {
-        let whole = self.path.strip_suffix(".rs").unwrap_or(&self.path);
-        let (dir, stem) = whole.rsplit_once('/').unwrap_or(("", whole));
+        let base = self.path.strip_suffix(".rs").unwrap_or(&self.path);
+        let (dir, stem) = base.rsplit_once('/').unwrap_or(("", base));
         match stem {
             "lib" | "main" | "mod" => dir.to_owned(),
-            _ => whole.to_owned(),
+            _ => base.to_owned(),
         }
     }
 

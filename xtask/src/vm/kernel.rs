@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernel_package_is_the_dependency_of_the_metapackage() {
+    fn parses_kernel_package_from_dependencies() {
         let depends = "linux-image-cloud-amd64\n  Depends: linux-image-6.1.0-49-cloud-amd64\n";
         assert_eq!(package_name(depends), Some("linux-image-6.1.0-49-cloud-amd64"));
         assert_eq!(package_name("linux-image-cloud-amd64\n  Depends: linux-base\n"), None);

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
     let results = collect_results(boot(directory, suites)?)?;
     println!("\nvm: {} checks passed, {} failed", results.passed, results.failed);
-    results.verdict()
+    results.check()
 }
 
 fn boot(directory: &Path, suites: &[&str]) -> Result<Child> {
@@ -82,7 +82,7 @@ impl Results {
         }
     }
 
-    fn verdict(&self) -> Result<()> {
+    fn check(&self) -> Result<()> {
         if !self.finished {
             bail!("the VM crashed or did not finish within {} s", TIMEOUT.as_secs());
         }
@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn succeeds_only_if_finished_without_failures() {
-        assert!(results(&["PASS a", "DONE"]).verdict().is_ok());
+        assert!(results(&["PASS a", "DONE"]).check().is_ok());
         for lines in [&["PASS a"][..], &["DONE"], &["PASS a", "FAIL b", "DONE"]] {
-            assert!(results(lines).verdict().is_err(), "{lines:?}");
+            assert!(results(lines).check().is_err(), "{lines:?}");
         }
     }
 }

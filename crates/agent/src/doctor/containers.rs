@@ -38,14 +38,14 @@ pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
     let local_tasks: BTreeSet<String> = networks.sandboxes().await.into_iter().collect();
     let mut covered = BTreeSet::new();
     let tasks = set.tasks.values().filter(|task| local_tasks.contains(&task.id));
-    let tests: Vec<(Arc<Task>, Checks)> =
-        tasks.map(|task| (task.clone(), checks(set, task, &mut covered))).collect();
+    let task_checks: Vec<(Arc<Task>, Checks)> =
+        tasks.map(|task| (task.clone(), plan_checks(set, task, &mut covered))).collect();
     let mut findings = Findings::default();
-    for (_, checks) in &tests {
+    for (_, checks) in &task_checks {
         checks.names.iter().for_each(|_| findings.count("names"));
         checks.addresses.iter().for_each(|_| findings.count("addresses"));
     }
-    let probes = tests.into_iter().map(|(task, checks)| {
+    let probes = task_checks.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
         async move {
             let failures = networks.run_in_sandbox(&task.id, move || checks.run()).await;
@@ -67,7 +67,7 @@ pub(super) async fn check(networks: &Networks, set: &Assignments) -> Findings {
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later containers check only
 /// their own service name.
-fn checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Checks {
+fn plan_checks(set: &Assignments, task: &Task, covered: &mut BTreeSet<String>) -> Checks {
     let mut checks = Checks::default();
     let networks = task.networks.iter().filter_map(|n| set.networks.get(&n.network_id));
     for network in networks.filter(|n| n.spec.as_ref().is_none_or(|spec| !spec.ingress)) {

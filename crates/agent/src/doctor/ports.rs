@@ -29,7 +29,7 @@ struct PublishedPort {
 
 pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str) -> Findings {
     let mut findings = Findings::default();
-    let ports = open_ports(set, local_id, local_address);
+    let ports = expected_open_ports(set, local_id, local_address);
     ports.iter().for_each(|_| findings.count("published ports"));
     let attempts = ports.into_iter().map(|port| async move {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
@@ -56,7 +56,11 @@ pub(super) async fn check(set: &Assignments, local_id: &str, local_address: &str
 }
 
 /// Returns the ports expected to be open, which belong to services with at least one ready task.
-fn open_ports(set: &Assignments, local_id: &str, local_address: &str) -> Vec<PublishedPort> {
+fn expected_open_ports(
+    set: &Assignments,
+    local_id: &str,
+    local_address: &str,
+) -> Vec<PublishedPort> {
     let peers: BTreeMap<&str, _> = set.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
     let after = peers.range(local_id..).chain(peers.range(..local_id));
     let next = after.map(|(_, peer)| peer).find(|peer| peer.ready);
@@ -135,7 +139,10 @@ mod tests {
     }
 
     fn checked_addrs(set: &Assignments, local_id: &str) -> Vec<String> {
-        open_ports(set, local_id, "192.0.2.3").iter().map(|port| port.addr.to_string()).collect()
+        expected_open_ports(set, local_id, "192.0.2.3")
+            .iter()
+            .map(|port| port.addr.to_string())
+            .collect()
     }
 
     #[test]

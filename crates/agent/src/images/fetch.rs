@@ -152,14 +152,14 @@ impl Fetcher {
         let restriction = target.restriction.clone();
         let options = PullOptions { auth, restriction, ..PullOptions::default() };
         let pulled = self.images.pull(target.reference, options, |step| progress.update(&step));
-        let registry = match pulled.await {
+        let registry_error = match pulled.await {
             Ok(image) => return Ok(image),
             // Another source would not free disk space.
             Err(error @ ImageError::InsufficientSpace(_)) => return Err(error.into()),
             Err(error) => error,
         };
         let fetched = self.fetch_from_peers(target, MinThroughput::SLOW, &progress).await;
-        fetched.ok_or_else(|| FetchError::new(registry, target))
+        fetched.ok_or_else(|| FetchError::new(registry_error, target))
     }
 
     /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request only to managers.

@@ -56,7 +56,9 @@ impl Images for ImageService {
         let restriction = self.restriction(caller, &reference).await?;
         let (images, restriction) = (self.engine.images(), restriction.as_ref());
         let distribution = match local_only {
-            true => Ok(images.local_distribution(&reference, restriction).await.map_err(status)?),
+            true => {
+                Ok(images.local_distribution(&reference, restriction).await.map_err(to_status)?)
+            }
             false => images.distribution(&reference, auth, restriction).await,
         };
         let distribution = match distribution {
@@ -86,7 +88,7 @@ impl Images for ImageService {
         let auth = request.into_inner().auth.unwrap_or_default();
         let missing = || Status::invalid_argument("username and password are required");
         let credentials = credentials::to_engine_auth(&auth).ok_or_else(missing)?;
-        self.engine.images().log_in(&auth.registry, &credentials).await.map_err(status)?;
+        self.engine.images().log_in(&auth.registry, &credentials).await.map_err(to_status)?;
         Ok(Response::new(CheckRegistryAuthResponse {}))
     }
 
@@ -98,7 +100,7 @@ impl Images for ImageService {
         let CreateManifestListRequest { name, images, amend } = request.into_inner();
         let images = images.into_iter().map(to_manifest_entry).collect();
         let digest = self.engine.images().create_index(&name, images, amend).await;
-        Ok(Response::new(CreateManifestListResponse { digest: digest.map_err(status)? }))
+        Ok(Response::new(CreateManifestListResponse { digest: digest.map_err(to_status)? }))
     }
 
     async fn get_manifest(
@@ -111,7 +113,7 @@ impl Images for ImageService {
         let restriction = self.restriction(caller, &reference).await?;
         let images = self.engine.images();
         let document = images.manifest_document(&reference, auth, restriction.as_ref()).await;
-        Ok(Response::new(GetManifestResponse { document: document.map_err(status)? }))
+        Ok(Response::new(GetManifestResponse { document: document.map_err(to_status)? }))
     }
 }
 
@@ -170,7 +172,7 @@ impl ImageService {
             {
                 Ok(digest)
             }
-            None if !is_local => Err(status(error)),
+            None if !is_local => Err(to_status(error)),
             _ => {
                 let mut message = format!(
                     "operators are not allowed to use the cluster's copy of image {reference} \
@@ -183,7 +185,7 @@ impl ImageService {
     }
 }
 
-pub(crate) fn status(error: ImageError) -> Status {
+pub(crate) fn to_status(error: ImageError) -> Status {
     let mut message = error.to_string();
     // The message is sent in a header, which has a limited length.
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);

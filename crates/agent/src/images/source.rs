@@ -20,7 +20,7 @@ use tokio_util::io::ReaderStream;
 use tonic::{Code, Status};
 
 use super::restriction;
-use super::service::status;
+use super::service::to_status;
 use crate::session_state::SessionState;
 
 /// Bytes per message. Large enough that framing is negligible, and far below the 4 MiB gRPC limit.
@@ -66,7 +66,7 @@ impl ImageSource {
         }
         match self.images.relay_digest(&reference).await {
             Ok(digest) => Ok(Some(digest)),
-            Err(error) => local.map(Some).ok_or_else(|| status(error)),
+            Err(error) => local.map(Some).ok_or_else(|| to_status(error)),
         }
     }
 
@@ -82,8 +82,8 @@ impl ImageSource {
         let grant = grant.ok_or_else(|| denied(caller))?;
         let restriction = restriction::from_access(grant.access(), &grant.stack);
         let is_local = self.images.image_has_blob(&reference, restriction.as_ref(), &digest).await;
-        if is_local.map_err(status)? {
-            let (file, _) = self.images.open_blob(&digest).await.map_err(status)?;
+        if is_local.map_err(to_status)? {
+            let (file, _) = self.images.open_blob(&digest).await.map_err(to_status)?;
             return Ok(
                 ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_SIZE).boxed()
             );
@@ -93,7 +93,7 @@ impl ImageSource {
         }
         self.images.relay_blob(&reference, &digest).await.map_err(|error| match error {
             ImageError::NotFound(_) => denied(caller),
-            error => status(error),
+            error => to_status(error),
         })
     }
 
@@ -105,7 +105,7 @@ impl ImageSource {
         match self.images.get_allowed(reference, restriction).await {
             Ok(image) => Ok(Some(image.digest)),
             Err(ImageError::NotFound(_) | ImageError::Ambiguous { .. }) => Ok(None),
-            Err(error) => Err(status(error)),
+            Err(error) => Err(to_status(error)),
         }
     }
 

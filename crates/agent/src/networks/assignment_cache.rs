@@ -56,8 +56,8 @@ impl AssignmentCache {
                 return None;
             }
         };
-        let (mut set, mut rest) = (Assignments::default(), bytes.as_slice());
-        let mut next = || set.apply(take_message(&mut rest)?).ok();
+        let (mut set, mut remaining) = (Assignments::default(), bytes.as_slice());
+        let mut next = || set.apply(take_message(&mut remaining)?).ok();
         if next().is_none() {
             let path = self.path.display();
             tracing::warn!(
@@ -121,16 +121,16 @@ fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
 
 /// Decodes and consumes the first message in `rest`. Returns `None` if the message is incomplete. A power loss can leave
 /// a partial message or zeros, which would otherwise decode as a message that removes everything.
-fn take_message(rest: &mut &[u8]) -> Option<AssignmentsMessage> {
-    let mut body = *rest;
+fn take_message(input: &mut &[u8]) -> Option<AssignmentsMessage> {
+    let mut body = *input;
     let length = prost::decode_length_delimiter(&mut body).ok()?;
-    let end = length.checked_add(rest.len() - body.len())?;
-    let (frame, after) = rest.split_at_checked(end)?;
+    let end = length.checked_add(input.len() - body.len())?;
+    let (frame, after) = input.split_at_checked(end)?;
     let (checksum, after) = after.split_first_chunk()?;
     if crc32fast::hash(frame) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    *rest = after;
+    *input = after;
     AssignmentsMessage::decode_length_delimited(frame).ok()
 }
 

@@ -75,7 +75,7 @@ impl<'a> Connections<'a> {
         }
         let timeout = expected.timeout();
         // Do not wait if the sockets cannot be listed.
-        let is_met = move || listening().is_none_or(|listening| expected.is_met(&listening));
+        let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
         self.poll_until(timeout, is_met).await;
     }
 
@@ -181,8 +181,8 @@ impl QuietPeriod {
 }
 
 /// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the sockets cannot be listed.
-fn listening() -> Option<BTreeSet<u16>> {
-    let sockets = sock_diag::listening().ok()?;
+fn listening_ports() -> Option<BTreeSet<u16>> {
+    let sockets = sock_diag::listening_tcp().ok()?;
     Some(
         sockets
             .iter()
@@ -209,11 +209,14 @@ impl PendingIo {
     /// Reads the state of the calling thread's namespace.
     fn read() -> Self {
         // Do not wait if the sockets cannot be listed.
-        let sockets = sock_diag::connected().unwrap_or_default();
-        sockets.iter().filter(|socket| is_reachable(socket)).fold(Self::default(), Self::with)
+        let sockets = sock_diag::connected_tcp().unwrap_or_default();
+        sockets
+            .iter()
+            .filter(|socket| is_reachable(socket))
+            .fold(Self::default(), Self::with_socket)
     }
 
-    fn with(self, socket: &TcpSocket) -> Self {
+    fn with_socket(self, socket: &TcpSocket) -> Self {
         let unsent = socket.unsent > 0 && socket.state != TcpState::SynSent;
         // Data from the task that a proxy in this namespace has not forwarded yet.
         let unread = socket.unread > 0 && socket.state == TcpState::CloseWait;
@@ -249,9 +252,9 @@ mod tests {
             (CloseWait, 0, 31, true),
         ] {
             let socket = TcpSocket { local: "10.0.0.2:80".parse().unwrap(), state, unread, unsent };
-            assert_eq!(PendingIo::default().with(&socket).unsent, expected, "{socket:?}");
+            assert_eq!(PendingIo::default().with_socket(&socket).unsent, expected, "{socket:?}");
             let half_open = TcpSocket { state: SynReceived, ..socket };
-            assert!(PendingIo::default().with(&half_open).half_open);
+            assert!(PendingIo::default().with_socket(&half_open).half_open);
         }
     }
 

@@ -123,8 +123,9 @@ mod tests {
         let first = addresses.assign("t1").unwrap();
         assert_eq!(first, Ipv4Addr::new(172, 30, 0, 2));
         assert_eq!(addresses.assign("t1"), Some(first));
-        let rest: Vec<_> = (2..=5).map(|n| addresses.assign(&format!("t{n}")).unwrap()).collect();
-        assert!(!rest.contains(&first));
+        let remaining: Vec<_> =
+            (2..=5).map(|n| addresses.assign(&format!("t{n}")).unwrap()).collect();
+        assert!(!remaining.contains(&first));
         assert_eq!(addresses.assign("t6"), None);
         addresses.release("t1");
         assert_eq!(addresses.assign("t6"), Some(first));

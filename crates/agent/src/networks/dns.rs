@@ -49,10 +49,10 @@ impl Networks {
     ) -> io::Result<()> {
         let (id, node_id) = (&network.id, &self.shared.node_id);
         let update = match last.dns_records.get_mut(id) {
-            Some(names) => names.update(set, network, node_id),
+            Some(records) => records.update(set, network, node_id),
             None => {
-                let (names, zone) = zone::NetworkRecords::new(set, network, node_id);
-                last.dns_records.insert(id.clone(), names);
+                let (records, zone) = zone::NetworkRecords::new(set, network, node_id);
+                last.dns_records.insert(id.clone(), records);
                 ZoneUpdate::Full(zone)
             }
         };
@@ -77,9 +77,9 @@ impl Networks {
 
     /// Reloads the host resolver configuration and applies any changes to running containers.
     async fn reload_host_dns(&self) {
-        self.shared.host_names.refresh().await;
-        let current = self.shared.host_names.current();
-        if std::mem::replace(&mut *self.shared.applied_host_names.lock(), current.clone())
+        self.shared.host_resolv_conf.refresh().await;
+        let current = self.shared.host_resolv_conf.current();
+        if std::mem::replace(&mut *self.shared.applied_resolv_conf.lock(), current.clone())
             == current
         {
             return;
@@ -87,8 +87,8 @@ impl Networks {
         tracing::info!("host name servers or search domains changed");
         let settings = self.shared.dns_settings.lock().clone();
         for (task, settings) in settings {
-            let work = WorkerSpec::Resolver(self.scope(&settings));
-            if let Err(error) = self.shared.resolver.update(&task, work).await {
+            let spec = WorkerSpec::Resolver(self.scope(&settings));
+            if let Err(error) = self.shared.resolver.update(&task, spec).await {
                 tracing::warn!(%task, %error, "failed to update name servers of task");
             }
         }
@@ -115,24 +115,24 @@ impl Networks {
         Ok(())
     }
 
-    async fn serve(&self, task_id: &str, work: WorkerSpec) -> Result<(), NetworksError> {
+    async fn serve(&self, task_id: &str, spec: WorkerSpec) -> Result<(), NetworksError> {
         let resolver = &self.shared.resolver;
-        if !resolver.serve(task_id, work.clone()).await.map_err(NetworksError::Dns)? {
-            self.open_sockets(task_id, &work).await?;
+        if !resolver.serve(task_id, spec.clone()).await.map_err(NetworksError::Dns)? {
+            self.open_sockets(task_id, &spec).await?;
         }
         Ok(())
     }
 
     /// Opens the sockets for `work` in the task's network namespace and passes them to the DNS server.
-    async fn open_sockets(&self, task_id: &str, work: &WorkerSpec) -> Result<(), NetworksError> {
-        let sockets = match work {
+    async fn open_sockets(&self, task_id: &str, spec: &WorkerSpec) -> Result<(), NetworksError> {
+        let sockets = match spec {
             WorkerSpec::Resolver(_) => {
                 let (udp, tcp) = self.shared.net.resolver_sockets(task_id).await?;
                 [udp.into(), tcp.into()]
             }
             WorkerSpec::Relay(relay) => self.shared.net.proxy_fds(task_id, relay.target).await?,
         };
-        self.shared.resolver.set_sockets(task_id, work, sockets).await.map_err(NetworksError::Dns)
+        self.shared.resolver.set_sockets(task_id, spec, sockets).await.map_err(NetworksError::Dns)
     }
 
     fn scope(&self, settings: &DnsSettings) -> Scope {
@@ -145,7 +145,7 @@ impl Networks {
             || (non_ingress.peek().is_some()
                 && non_ingress.all(|id| internal_networks.contains(id)));
         let internal = !has_local && only_internal;
-        let host = self.shared.host_names.current();
+        let host = self.shared.host_resolv_conf.current();
         let overrides = dns_overrides(&dns);
         let ndots = host.for_container(&overrides).ndots();
         let upstreams = host.for_host_network(&overrides).upstreams();
@@ -167,8 +167,8 @@ impl Networks {
         if check.restarted {
             self.shared.repairs.record_resolver("for all tasks");
         }
-        for (task, work) in check.without_sockets {
-            match self.open_sockets(&task, &work).await {
+        for (task, spec) in check.without_sockets {
+            match self.open_sockets(&task, &spec).await {
                 Ok(()) => self.shared.repairs.record_resolver(&format!("for task {task}")),
                 Err(error) => tracing::warn!(task, %error, "failed to repair DNS resolver of task"),
             }

@@ -93,8 +93,8 @@ impl Conflict {
     }
 
     /// Returns the suggested fix.
-    pub fn remedy(&self) -> String {
-        let remedy = match self {
+    pub fn suggested_fix(&self) -> String {
+        let fix = match self {
             Self::Route { .. } => {
                 "recreate the network with a --subnet that does not overlap any node's routes"
             }
@@ -109,7 +109,7 @@ impl Conflict {
                 "recreate the network without --opt encrypted=false; encrypted networks support NAT"
             }
         };
-        remedy.to_owned()
+        fix.to_owned()
     }
 }
 
@@ -163,7 +163,7 @@ impl Networks {
             Ok(mtu) => state.mtu = mtu,
             Err(error) => tracing::warn!(%error, "failed to get data path MTU"),
         }
-        match tokio::task::spawn_blocking(sock_diag::listening).await {
+        match tokio::task::spawn_blocking(sock_diag::listening_tcp).await {
             Ok(Ok(listening)) => {
                 state.ports = non_ephemeral_ports(listening.iter().map(|s| s.local))
             }
@@ -215,12 +215,16 @@ impl Networks {
         conflicts.extend(self.nat_conflicts(set).await);
         conflicts.extend(container_conflicts(set, &self.shared.net.standalone_ports().await));
         let local = self.shared.local.clone();
-        let inspect = move || (local.is_used(), sock_diag::listening());
+        let inspect = move || (local.is_used(), sock_diag::listening_tcp());
         let Ok((is_local_used, listening)) = tokio::task::spawn_blocking(inspect).await else {
             return conflicts;
         };
         if is_local_used {
-            conflicts.extend(overlapping(LOCAL_NETWORK, self.shared.local.subnet(), &routes));
+            conflicts.extend(overlapping_routes(
+                LOCAL_NETWORK,
+                self.shared.local.subnet(),
+                &routes,
+            ));
         }
         match listening {
             Ok(listening) => {
@@ -306,10 +310,10 @@ fn route_conflicts(set: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> 
     let managed = set.networks.values().filter(|network| plan::driver(network) != Driver::Macvlan);
     let pairs =
         managed.flat_map(|n| subnets(n).into_iter().map(|subnet| (n.name.as_str(), subnet)));
-    pairs.flat_map(|(name, subnet)| overlapping(name, subnet, routes)).collect()
+    pairs.flat_map(|(name, subnet)| overlapping_routes(name, subnet, routes)).collect()
 }
 
-fn overlapping(network: &str, subnet: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Conflict> {
+fn overlapping_routes(network: &str, subnet: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Conflict> {
     let overlaps = routes.iter().filter(|route| !is_catch_all(route) && overlap(route, &subnet));
     overlaps
         .map(|route| Conflict::Route { network: network.to_owned(), subnet, route: *route })

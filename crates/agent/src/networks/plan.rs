@@ -43,7 +43,7 @@ pub enum PlanError {
 pub fn table(
     set: &Assignments,
     network: &NetworkAssignment,
-    self_id: &str,
+    local_id: &str,
 ) -> Result<NetworkTable, PlanError> {
     let node_address = match driver(network) {
         // Each node has a separate bridge, so the gateway address is not shared.
@@ -56,7 +56,7 @@ pub fn table(
     let spec = network.spec.as_ref();
     let is_ingress = spec.is_some_and(|s| s.ingress);
     let peers = peers(set, network);
-    let endpoints = endpoints(set, network, self_id);
+    let endpoints = endpoints(set, network, local_id);
     Ok(NetworkTable {
         id: network.id.clone(),
         name: network.name.clone(),
@@ -71,7 +71,7 @@ pub fn table(
         reachable: false,
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
-        endpoints: remote_endpoints(set, &endpoints, self_id, &peers),
+        endpoints: remote_endpoints(set, &endpoints, local_id, &peers),
         peers,
         vips: endpoints.iter().filter_map(|endpoint| vip(endpoint, is_ingress)).collect(),
     })
@@ -87,7 +87,7 @@ pub fn driver(network: &NetworkAssignment) -> Driver {
 pub fn endpoints<'a>(
     set: &'a Assignments,
     network: &'a NetworkAssignment,
-    self_id: &str,
+    local_id: &str,
 ) -> Vec<Cow<'a, EndpointAssignment>> {
     let all = set.endpoints_on(&network.id);
     if driver(network) != Driver::Bridge {
@@ -95,7 +95,7 @@ pub fn endpoints<'a>(
     }
     let local_only = |endpoint: &EndpointAssignment| {
         let mut endpoint = endpoint.clone();
-        endpoint.backends.retain(|backend| backend.node_id == self_id);
+        endpoint.backends.retain(|backend| backend.node_id == local_id);
         Cow::Owned(endpoint)
     };
     all.map(local_only).collect()
@@ -163,11 +163,11 @@ pub fn ingress_ports(set: &Assignments) -> Vec<IngressPort> {
         .values()
         .filter(|endpoint| !endpoint.ports.is_empty())
         .filter_map(|endpoint| Some((endpoint, endpoint.virtual_ip.parse().ok()?)))
-        .flat_map(|(endpoint, vip)| endpoint.ports.iter().filter_map(move |p| ingress(p, vip)))
+        .flat_map(|(endpoint, vip)| endpoint.ports.iter().filter_map(move |p| ingress_port(p, vip)))
         .collect()
 }
 
-fn ingress(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
+fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
     Some(IngressPort {
         protocol: protocol(port.protocol()),
         published: u16::try_from(port.published).ok()?,
@@ -224,13 +224,13 @@ fn balance(endpoint: &EndpointAssignment) -> Balance {
 fn remote_endpoints(
     set: &Assignments,
     services: &[Cow<'_, EndpointAssignment>],
-    self_id: &str,
+    local_id: &str,
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
     // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
     let is_up = |id: &str| set.peers.get(id).is_some_and(|peer| peer.ready);
     // There is no route to a task until its node has joined the network.
-    let routes = nodes.iter().filter(|node| node.id != self_id && is_up(&node.id));
+    let routes = nodes.iter().filter(|node| node.id != local_id && is_up(&node.id));
     let routes: HashMap<&str, Ipv4Addr> =
         routes.map(|node| (&*node.id, node.node_address)).collect();
     let remote = services.iter().flat_map(|e| &e.backends).filter_map(|backend| {

@@ -128,14 +128,14 @@ impl Controller for ContainerController {
 
     async fn resume(&self) -> Result<(), StepError> {
         if self.has_sandbox() {
-            self.sandbox(true, false).await?;
+            self.ensure_sandbox(true, false).await?;
         }
         Ok(())
     }
 
     async fn connect(&self, networks: &[NetworkAttachment]) -> Result<(), StepError> {
         *self.networks.lock() = networks.to_vec();
-        Ok(self.sandbox(false, false).await.map(drop)?)
+        Ok(self.ensure_sandbox(false, false).await.map(drop)?)
     }
 
     async fn release(&self) -> Result<(), StepError> {
@@ -145,14 +145,14 @@ impl Controller for ContainerController {
     async fn start(&self) -> Result<(), StepError> {
         let engine = &self.node.engine;
         let container =
-            self.find().ok_or_else(|| fatal("the task's container no longer exists"))?;
+            self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
         if container.phase == Phase::Created {
             self.acquire_lease(&container).await?;
             self.publish_ports().await?;
             engine.start(&container.id).await?;
         }
         let mut health = engine.health(&container.id)?;
-        let settled = async {
+        let ready = async {
             let state = health.wait_for(|h| *h != HealthState::Starting).await.map(|h| *h).ok();
             if state == Some(HealthState::None) {
                 self.connections().wait_for_ports(self.expected_ports().await).await;
@@ -167,7 +167,7 @@ impl Controller for ContainerController {
                 exit if exit.code == 0 => Ok(()),
                 exit => Err(fatal(to_exit(&exit))),
             },
-            state = settled => match state {
+            state = ready => match state {
                 Some(HealthState::Unhealthy) => Err(fatal(self.unhealthy_message())),
                 _ => Ok(()),
             },
@@ -177,7 +177,7 @@ impl Controller for ContainerController {
     async fn wait(&self) -> Result<Exit, StepError> {
         let engine = &self.node.engine;
         let container =
-            self.find().ok_or_else(|| fatal("the task's container no longer exists"))?;
+            self.find_container().ok_or_else(|| fatal("the task's container no longer exists"))?;
         let mut health = engine.health(&container.id)?;
         let unhealthy = async {
             // The health is unknown once the sender is dropped.
@@ -205,7 +205,7 @@ impl Controller for ContainerController {
 
     async fn shutdown(&self) -> Result<(), StepError> {
         drop(self.creating.lock().await);
-        let Some(container) = self.find() else { return Ok(()) };
+        let Some(container) = self.find_container() else { return Ok(()) };
         match container.phase {
             Phase::Exited(_) => return Ok(()),
             // A created container has an init process waiting for the start, which must also be stopped.
@@ -224,7 +224,7 @@ impl Controller for ContainerController {
 
     async fn remove(&self) -> Result<(), StepError> {
         drop(self.creating.lock().await);
-        if let Some(container) = self.find() {
+        if let Some(container) = self.find_container() {
             let removed = self.node.engine.remove(&container.id, RemoveVolumes::Anonymous).await;
             match removed {
                 Ok(()) | Err(EngineError::NotFound(_)) => {}
@@ -235,7 +235,7 @@ impl Controller for ContainerController {
     }
 
     async fn status(&self) -> Option<ContainerStatus> {
-        let container = self.find()?;
+        let container = self.find_container()?;
         Some(ContainerStatus {
             pid: container.pid.unwrap_or_default().into(),
             exit_code: match &container.phase {
@@ -263,7 +263,7 @@ impl ContainerController {
         spec.ok_or_else(|| fatal("the task has no container"))
     }
 
-    fn find(&self) -> Option<ContainerState> {
+    fn find_container(&self) -> Option<ContainerState> {
         let container = self.node.engine.inspect(&self.task.full_name()).ok()?;
         // A standalone container may have the same name.
         (container.owner() == Owner::Task).then_some(container)
@@ -271,7 +271,7 @@ impl ContainerController {
 
     /// Returns the task error for an unhealthy container, including the last health check failure.
     fn unhealthy_message(&self) -> String {
-        match self.find().map(|container| container.health_failure) {
+        match self.find_container().map(|container| container.health_failure) {
             Some(failure) if !failure.is_empty() => format!("unhealthy container: {failure}"),
             _ => "unhealthy container".to_owned(),
         }
@@ -330,7 +330,7 @@ impl ContainerController {
         targets.iter().map(|t| t.target.as_str())
     }
 
-    async fn sandbox(&self, resumed: bool, private: bool) -> Result<Sandbox, CreateError> {
+    async fn ensure_sandbox(&self, resumed: bool, private: bool) -> Result<Sandbox, CreateError> {
         let spec = SandboxSpec {
             attachments: self.attachments()?,
             private,
@@ -342,7 +342,7 @@ impl ContainerController {
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
             resumed,
         };
-        let sandbox = self.node.networks.sandbox(&self.task.id, spec).await;
+        let sandbox = self.node.networks.ensure_sandbox(&self.task.id, spec).await;
         let sandbox = sandbox.map_err(|error| match error {
             NetworksError::Net(NetError::UserNamespace(_)) => {
                 CreateError::UserNamespace(error.to_string())
@@ -370,7 +370,7 @@ impl ContainerController {
     }
 
     fn is_running(&self) -> bool {
-        self.find().is_some_and(|container| container.phase == Phase::Running)
+        self.find_container().is_some_and(|container| container.phase == Phase::Running)
     }
 
     fn networks(&self) -> Vec<NetworkAttachment> {

@@ -216,8 +216,8 @@ mod tests {
         assert_eq!(batch.updates().len(), 2, "long status should not block the other status");
         let sent = batch.updates()[0].status.clone().unwrap();
         assert!(sent.encoded_len() < 4096 && sent.err.ends_with("x: too long"), "{}", sent.err);
-        let written = store.tasks().unwrap();
-        assert!(written.iter().all(|task| task.encoded_len() < 4096));
+        let stored = store.tasks().unwrap();
+        assert!(stored.iter().all(|task| task.encoded_len() < 4096));
     }
 
     #[tokio::test]

@@ -89,7 +89,7 @@ impl TaskStore {
             if path.extension().is_none_or(|e| e != "task") || !entry.file_type()?.is_file() {
                 continue;
             }
-            match read(&path) {
+            match read_record(&path) {
                 Ok(task) => tasks.push(task),
                 Err(error) => {
                     tracing::warn!(
@@ -115,8 +115,8 @@ impl TaskStore {
         }
     }
 
-    fn enqueue(&self, task_id: &str, enqueue: RecordChange) {
-        self.writer.shared.queue.lock().changes.insert(task_id.to_owned(), enqueue);
+    fn enqueue(&self, task_id: &str, change: RecordChange) {
+        self.writer.shared.queue.lock().changes.insert(task_id.to_owned(), change);
         self.writer.shared.changed.notify_all();
     }
 }
@@ -205,7 +205,7 @@ fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bo
 }
 
 /// Reads a task record. The file name must match the task ID.
-fn read(path: &Path) -> io::Result<Task> {
+fn read_record(path: &Path) -> io::Result<Task> {
     let task = Task::decode(fs::read(path)?.as_slice())?;
     let name_matches = path.file_stem().is_some_and(|name| name == task.id.as_str());
     // A truncated record may still decode without its trailing fields.

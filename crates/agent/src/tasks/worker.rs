@@ -71,7 +71,7 @@ impl Worker {
         for task in set.tasks.values() {
             match self.commands.get(&task.id) {
                 Some(commands) => {
-                    commands.send_if_modified(|command| update(command, task));
+                    commands.send_if_modified(|command| update_command(command, task));
                 }
                 None => self.spawn(Task::clone(task)),
             }
@@ -114,7 +114,7 @@ impl Worker {
 }
 
 /// Updates the command if the task's desired state or networks have changed. Returns whether it was updated.
-fn update(command: &mut TaskCommand, task: &Task) -> bool {
+fn update_command(command: &mut TaskCommand, task: &Task) -> bool {
     match command {
         TaskCommand::Run(current)
             if (current.desired_state, &current.networks)

@@ -45,7 +45,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         for segment in segments {
             match segment {
                 Segment::Text(text) => out.push_str(text),
-                Segment::Value(value) => out.push_str(&self.text(self.evaluate(value)?)?),
+                Segment::Value(value) => out.push_str(&self.to_text(self.evaluate(value)?)?),
                 Segment::Conditional(branches) => {
                     self.render(self.select_branch(branches)?, out)?
                 }
@@ -69,7 +69,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
     }
 
     /// Converts a value to a string, and charges its length.
-    fn text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
+    fn to_text(&self, value: Value<'a>) -> Result<Cow<'a, str>, TemplateError> {
         let text = match value {
             Value::Text(text) => text,
             Value::Bool(true) => "true",
@@ -107,7 +107,7 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
         let last = values.last().copied().unwrap_or(Value::None);
         Ok(match (function, first) {
             (Function::Index, Value::Labels(labels)) => {
-                Value::Text(labels.get(&*self.text(last)?).map_or("", String::as_str))
+                Value::Text(labels.get(&*self.to_text(last)?).map_or("", String::as_str))
             }
             (Function::Index, _) => Value::None,
             (Function::Equal, _) => Value::Bool(self.equals_any(values)?),
@@ -115,16 +115,18 @@ impl<'a, 'v: 'a> Evaluation<'a, 'v> {
             (Function::And, _) => values.iter().copied().find(|v| !v.is_true()).unwrap_or(last),
             (Function::Or, _) => values.iter().copied().find(|v| v.is_true()).unwrap_or(last),
             (Function::Not, _) => Value::Bool(!first.is_true()),
-            (Function::Lookup(source), _) => Value::Text(self.resolve(source, &self.text(first)?)?),
+            (Function::Lookup(source), _) => {
+                Value::Text(self.resolve(source, &self.to_text(first)?)?)
+            }
         })
     }
 
     /// Returns whether the first value equals any of the remaining values.
     fn equals_any(&self, values: &[Value<'a>]) -> Result<bool, TemplateError> {
         let Some((first, rest)) = values.split_first() else { return Ok(false) };
-        let first = self.text(*first)?;
+        let first = self.to_text(*first)?;
         for other in rest {
-            if self.text(*other)? == first {
+            if self.to_text(*other)? == first {
                 return Ok(true);
             }
         }

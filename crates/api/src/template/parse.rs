@@ -40,8 +40,8 @@ struct Parser {
 
 impl Parser {
     fn parse(mut self, text: &str) -> Result<Template, TemplateError> {
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once("{{") {
+        let mut remaining = text;
+        while let Some((before, after)) = remaining.split_once("{{") {
             let end = find_action_end(after).ok_or(TemplateError::Unclosed)?;
             let (action, remainder) = (&after[..end], &after[end + 2..]);
             let (trims_before, action) = match action.strip_prefix('-') {
@@ -52,11 +52,11 @@ impl Parser {
                 Some(rest) if rest.ends_with(char::is_whitespace) => (true, rest),
                 _ => (false, action),
             };
-            self.text(if trims_before { before.trim_end() } else { before });
-            self.action(action.trim())?;
-            rest = if trims_after { remainder.trim_start() } else { remainder };
+            self.push_text(if trims_before { before.trim_end() } else { before });
+            self.parse_action(action.trim())?;
+            remaining = if trims_after { remainder.trim_start() } else { remainder };
         }
-        self.text(rest);
+        self.push_text(remaining);
         if self.open.is_empty() {
             Ok(Template { segments: self.segments })
         } else {
@@ -64,14 +64,14 @@ impl Parser {
         }
     }
 
-    fn text(&mut self, text: &str) {
+    fn push_text(&mut self, text: &str) {
         if !text.is_empty() {
             self.segments.push(Segment::Text(text.to_owned()));
         }
     }
 
-    fn action(&mut self, action: &str) -> Result<(), TemplateError> {
-        self.count(1)?;
+    fn parse_action(&mut self, action: &str) -> Result<(), TemplateError> {
+        self.count_tokens(1)?;
         if action.starts_with("/*") && action.ends_with("*/") {
             return Ok(());
         }
@@ -81,7 +81,7 @@ impl Parser {
                 if self.open.len() >= MAX_DEPTH {
                     return Err(TemplateError::Unbalanced("{{if}} is nested too deeply"));
                 }
-                let condition = Some(self.expression(rest, action)?);
+                let condition = Some(self.parse_expression(rest, action)?);
                 let outer = std::mem::take(&mut self.segments);
                 self.open.push(OpenConditional { outer, branches: Vec::new(), condition });
             }
@@ -89,7 +89,7 @@ impl Parser {
                 let condition = match rest.trim() {
                     "" => None,
                     rest => match rest.strip_prefix("if ") {
-                        Some(condition) => Some(self.expression(condition, action)?),
+                        Some(condition) => Some(self.parse_expression(condition, action)?),
                         None => return Err(TemplateError::Unsupported(excerpt(action))),
                     },
                 };
@@ -111,14 +111,14 @@ impl Parser {
                 return Err(TemplateError::Unsupported(excerpt(action)));
             }
             _ => {
-                let value = self.expression(action, action)?;
+                let value = self.parse_expression(action, action)?;
                 self.segments.push(Segment::Value(value));
             }
         }
         Ok(())
     }
 
-    fn count(&mut self, tokens: usize) -> Result<(), TemplateError> {
+    fn count_tokens(&mut self, tokens: usize) -> Result<(), TemplateError> {
         self.tokens += tokens;
         let (scope, max) = if tokens > MAX_ACTION_TOKENS {
             ("a placeholder", MAX_ACTION_TOKENS)
@@ -131,10 +131,10 @@ impl Parser {
     }
 
     /// Parses an expression. `action` is the enclosing placeholder, used in error messages.
-    fn expression(&mut self, text: &str, action: &str) -> Result<Expression, TemplateError> {
+    fn parse_expression(&mut self, text: &str, action: &str) -> Result<Expression, TemplateError> {
         let unknown = || TemplateError::Unknown(excerpt(action));
         let tokens = tokenize(text).ok_or_else(unknown)?;
-        self.count(tokens.len())?;
+        self.count_tokens(tokens.len())?;
         let mut parser =
             ExpressionParser { tokens: tokens.into_iter().peekable(), is_file: self.is_file };
         let expression = parser.pipeline(0).ok_or_else(unknown)?;
@@ -201,11 +201,11 @@ enum Token {
 /// Splits a placeholder into tokens. Stops after the first token that exceeds [`MAX_ACTION_TOKENS`].
 fn tokenize(text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
-    let mut rest = text.trim_start();
-    while let Some(first) = rest.chars().next().filter(|_| tokens.len() <= MAX_ACTION_TOKENS) {
+    let mut remaining = text.trim_start();
+    while let Some(first) = remaining.chars().next().filter(|_| tokens.len() <= MAX_ACTION_TOKENS) {
         let length = match first {
             '"' | '`' => {
-                let (text, length) = parse_quoted(rest)?;
+                let (text, length) = parse_quoted(remaining)?;
                 tokens.push(Token::Text(text));
                 length
             }
@@ -217,12 +217,12 @@ fn tokenize(text: &str) -> Option<Vec<Token>> {
             }
             _ => {
                 let is_delimiter = |c: char| c.is_whitespace() || "()|\"`".contains(c);
-                let length = rest.find(is_delimiter).unwrap_or(rest.len());
-                tokens.push(Token::Ident(rest[..length].to_owned()));
+                let length = remaining.find(is_delimiter).unwrap_or(remaining.len());
+                tokens.push(Token::Ident(remaining[..length].to_owned()));
                 length
             }
         };
-        rest = rest[length..].trim_start();
+        remaining = remaining[length..].trim_start();
     }
     Some(tokens)
 }

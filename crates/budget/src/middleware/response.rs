@@ -95,7 +95,7 @@ where
     fn size_hint(&self) -> SizeHint {
         let unsent = self.unsent.as_ref().map_or(0, |(data, _)| data.len() as u64);
         match self.inner.size_hint().exact() {
-            Some(rest) => SizeHint::with_exact(rest + unsent),
+            Some(remaining) => SizeHint::with_exact(remaining + unsent),
             None => SizeHint::default(),
         }
     }

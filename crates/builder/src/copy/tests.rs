@@ -25,7 +25,7 @@ fn trees() -> (TempDir, Tree, Tree) {
 }
 
 /// Returns the entry names in the layer produced by an instruction.
-fn names(line: &str) -> Result<Vec<String>> {
+fn layer_paths(line: &str) -> Result<Vec<String>> {
     let (_dir, context, image) = trees();
     let step = swarm_dockerfile::parse_trigger(line, 1)?;
     let swarm_dockerfile::Instruction::Copy(copy) = step.instruction else { panic!("{line}") };
@@ -68,7 +68,7 @@ fn destinations_match_docker() {
         ("COPY none* /x/", ""),
         ("COPY <<doc /x/\ntext\ndoc", "x x/doc"),
     ] {
-        assert_eq!(names(line).unwrap().join(" "), expected, "{line}");
+        assert_eq!(layer_paths(line).unwrap().join(" "), expected, "{line}");
     }
 }
 
@@ -109,7 +109,7 @@ fn rejects_invalid_copy_instructions() {
         ("COPY http://a.example/x /x", "can't be a URL"),
         ("COPY <<.wh.a /x/\nA\n.wh.a", ".wh."),
     ] {
-        let error = names(line).unwrap_err().to_string();
+        let error = layer_paths(line).unwrap_err().to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
 }

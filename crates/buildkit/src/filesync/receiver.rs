@@ -180,7 +180,7 @@ impl Receiver {
         let dir = self.cached_parent.as_ref().and_then(|(_, dir)| dir.as_ref())?;
         let node = Tree::child(dir, name).ok().flatten()?;
         let meta = &node.meta;
-        let time = meta.mtime().checked_mul(NANOS)?.checked_add(meta.mtime_nsec())?;
+        let time = meta.mtime().checked_mul(NANOS_PER_SEC)?.checked_add(meta.mtime_nsec())?;
         let is_same = meta.is_file()
             && i64::try_from(meta.len()) == Ok(stat.size)
             && meta.mode() & 0o7777 == permissions(stat.mode)
@@ -189,11 +189,11 @@ impl Receiver {
     }
 
     /// Writes a chunk of a file. An empty chunk marks the end of the file.
-    fn handle_data(&mut self, id: u32, handle_data: &[u8]) -> Result<(), ReceiveError> {
+    fn handle_data(&mut self, id: u32, data: &[u8]) -> Result<(), ReceiveError> {
         let (file, stat) = self.open.get_mut(&id).ok_or(ReceiveError::UnexpectedPacket)?;
-        if !handle_data.is_empty() {
-            self.received += handle_data.len() as u64;
-            return file.write_all(handle_data).map_err(write_error(Path::new(&stat.path)));
+        if !data.is_empty() {
+            self.received += data.len() as u64;
+            return file.write_all(data).map_err(write_error(Path::new(&stat.path)));
         }
         let Some((file, stat)) = self.open.remove(&id) else { return Ok(()) };
         drop(file);
@@ -215,7 +215,7 @@ impl Receiver {
     }
 }
 
-const NANOS: i64 = 1_000_000_000;
+const NANOS_PER_SEC: i64 = 1_000_000_000;
 
 /// Validates that a path is relative and confined to the root.
 fn validate_path(text: &str) -> Result<PathBuf, ReceiveError> {
@@ -241,7 +241,10 @@ fn set_mode(dest: &Path, mode: u32) -> Result<(), ReceiveError> {
 
 /// Sets the timestamps of a file, directory or symlink. `time` is in nanoseconds since the Unix epoch.
 fn set_mtime(dest: &Path, time: i64) -> Result<(), ReceiveError> {
-    let time = Timespec { tv_sec: time.div_euclid(NANOS), tv_nsec: time.rem_euclid(NANOS) };
+    let time = Timespec {
+        tv_sec: time.div_euclid(NANOS_PER_SEC),
+        tv_nsec: time.rem_euclid(NANOS_PER_SEC),
+    };
     let times = Timestamps { last_access: time, last_modification: time };
     rustix::fs::utimensat(CWD, dest, &times, AtFlags::SYMLINK_NOFOLLOW)
         .map_err(|error| write_error(dest)(error.into()))

@@ -32,12 +32,16 @@ type PathEntry = (PathBuf, Node);
 type StatEntry = (Stat, Node);
 
 /// Sends the files to the client's directory exporter with index `output`.
-pub async fn send_files(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
+pub async fn send_files(
+    session: &Session,
+    results: &[BuildResult],
+    exporter_id: usize,
+) -> Result<()> {
     let parts = BuildResult::files(results).await?;
     let files = tokio::task::spawn_blocking(move || list(&parts)).await;
     let files = files.map_err(|_| BuildkitError::Interrupted)??;
     let (sender, packets) = mpsc::channel(PACKET_QUEUE_SIZE);
-    let request = exporter_request(ReceiverStream::new(packets), output);
+    let request = exporter_request(ReceiverStream::new(packets), exporter_id);
     let mut dir = session.dir();
     let stat_sender = sender.clone();
     let listing = &files;
@@ -75,8 +79,12 @@ pub async fn send_files(session: &Session, results: &[BuildResult], output: usiz
 }
 
 /// Sends the files as a tar archive to the exporter with index `output`.
-pub async fn send_archive(session: &Session, results: &[BuildResult], output: usize) -> Result<()> {
-    send(session, output, |pipe| BuildResult::write_tar(results, pipe)).await
+pub async fn send_archive(
+    session: &Session,
+    results: &[BuildResult],
+    exporter_id: usize,
+) -> Result<()> {
+    send(session, exporter_id, |pipe| BuildResult::write_tar(results, pipe)).await
 }
 
 /// Sends an image archive with the specified names to the exporter with index `output`. Returns the manifest or index digest.
@@ -84,15 +92,15 @@ pub async fn send_images(
     session: &Session,
     results: &[BuildResult],
     names: &[String],
-    output: usize,
+    exporter_id: usize,
 ) -> Result<String> {
-    send(session, output, |pipe| BuildResult::export(results, names, pipe)).await
+    send(session, exporter_id, |pipe| BuildResult::export(results, names, pipe)).await
 }
 
 /// Streams the output of `write` to the client.
 async fn send<T, F>(
     session: &Session,
-    output: usize,
+    exporter_id: usize,
     write: impl FnOnce(SyncIoBridge<DuplexStream>) -> F,
 ) -> Result<T>
 where
@@ -103,7 +111,8 @@ where
     let chunks = chunks.map(|data| filesync::BytesMessage { data: data.into() });
     let mut file = session.file();
     let sending = async {
-        let mut response = file.diff_copy(exporter_request(chunks, output)).await?.into_inner();
+        let mut response =
+            file.diff_copy(exporter_request(chunks, exporter_id)).await?.into_inner();
         while response.message().await?.is_some() {}
         Ok::<_, BuildkitError>(())
     };
@@ -111,9 +120,9 @@ where
     tokio::try_join!(writing, sending).map(|(result, ())| result)
 }
 
-fn exporter_request<T>(content: T, output: usize) -> Request<T> {
+fn exporter_request<T>(content: T, exporter_id: usize) -> Request<T> {
     let mut request = Request::new(content);
-    request.metadata_mut().insert(EXPORTER_ID_KEY, AsciiMetadataValue::from(output));
+    request.metadata_mut().insert(EXPORTER_ID_KEY, AsciiMetadataValue::from(exporter_id));
     request
 }
 
@@ -125,12 +134,12 @@ fn list(parts: &[PlatformTree]) -> Result<Vec<StatEntry>> {
         if dir != Path::new("") {
             files.push((to_stat(&root, dir, None), root.clone()));
         }
-        add(&mut files, children(&root, dir)?)?;
+        add_recursive(&mut files, children(&root, dir)?)?;
     }
     Ok(files)
 }
 
-fn add(files: &mut Vec<StatEntry>, mut stack: Vec<PathEntry>) -> Result<()> {
+fn add_recursive(files: &mut Vec<StatEntry>, mut stack: Vec<PathEntry>) -> Result<()> {
     while let Some((path, node)) = stack.pop() {
         if node.is_dir() {
             stack.extend(children(&node, &path)?);

@@ -90,7 +90,7 @@ pub async fn close_gracefully(mut tcp: TcpStream) {
     let mut buffer = [0; 4096];
     let drain = async {
         if tcp.shutdown().await.is_ok() {
-            while matches!(tcp.read(&mut buffer).await, Ok(read) if read > 0) {}
+            while matches!(tcp.read(&mut buffer).await, Ok(count) if count > 0) {}
         }
     };
     // Disconnect a client that keeps sending.

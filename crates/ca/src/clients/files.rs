@@ -23,7 +23,7 @@ pub struct ClientFiles(Arc<ClientConfig>);
 
 impl ClientFiles {
     /// Parses the PEM-encoded root CAs, certificate and key.
-    pub fn read(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
+    pub fn from_pem(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
         let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
         let mut roots = RootCertStore::empty();
         for root in parse_chain(root_pem)? {

@@ -155,7 +155,7 @@ async fn revoking_client_aborts_connection() {
 async fn alpn_distinguishes_swarmctl_from_docker_clients() {
     let server = TestServer::new();
     let (certificate, key) = server.add_client(SystemTime::now() + HOUR);
-    let files = ClientFiles::read(server.root.certificate_pem(), &certificate, &key).unwrap();
+    let files = ClientFiles::from_pem(server.root.certificate_pem(), &certificate, &key).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let accept = async {

@@ -31,10 +31,10 @@ fn identity_round_trips_and_protects_key() {
 #[test]
 fn locked_key_requires_matching_wrap_key() {
     let now = SystemTime::now();
-    let loaded = identity(&Root::generate("c1", now).unwrap(), "n1", now);
+    let original = identity(&Root::generate("c1", now).unwrap(), "n1", now);
     let dir = tempfile::tempdir().unwrap();
     let (lock, other) = (WrapKey::generate().unwrap(), WrapKey::generate().unwrap());
-    loaded.save_locked(dir.path(), Some(&lock)).unwrap();
+    original.save_locked(dir.path(), Some(&lock)).unwrap();
     let file = fs::read_to_string(dir.path().join(NODE_FILE)).unwrap();
     assert!(!file.contains("PRIVATE"), "{file}");
     assert!(matches!(Identity::load(dir.path()), Err(CaError::Locked)));
@@ -43,8 +43,8 @@ fn locked_key_requires_matching_wrap_key() {
     assert_eq!((subject.node_id.as_str(), subject.cluster_id.as_str()), ("n1", "c1"));
     let stored = Identity::load_locked(dir.path(), &[other, lock]).unwrap();
     let Some(StoredIdentity::Unlocked(opened)) = stored else { panic!("{stored:?}") };
-    assert_eq!(*opened.key_pem, *loaded.key_pem);
-    assert!(opened.received_at >= loaded.received_at);
+    assert_eq!(*opened.key_pem, *original.key_pem);
+    assert!(opened.received_at >= original.received_at);
     opened.save(dir.path()).unwrap();
     assert!(Identity::load(dir.path()).unwrap().is_some());
 }

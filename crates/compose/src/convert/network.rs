@@ -134,8 +134,8 @@ impl<'a> Converter<'a> {
             let meta = self.object_meta(entry, &view, &create_keys, ExternalConflict::Reject);
             // The node expands template placeholders in the name for each task.
             match template::mask_placeholders(&meta.name) {
-                Ok(outline) => {
-                    if let Err(error) = name::validate_volume(&outline) {
+                Ok(masked) => {
+                    if let Err(error) = name::validate_volume(&masked) {
                         self.report_error(entry, &view, error);
                     }
                 }

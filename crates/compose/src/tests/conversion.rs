@@ -373,9 +373,9 @@ fn converts_deploy_extension_keys() {
     assert_eq!((rule.min, rule.max, rule.cpu_percent), (2, 10, 70));
     assert_eq!(rule.cooldown.unwrap().seconds, 30);
     assert_eq!(scaled.mode, Some(Mode::Replicated(ReplicatedMode { replicas: 2 })));
-    let single = load_deploy("x-singleton: true, x-priority: 5").unwrap();
-    assert!(single.task.unwrap().singleton);
-    assert_eq!(single.priority, 5);
+    let singleton = load_deploy("x-singleton: true, x-priority: 5").unwrap();
+    assert!(singleton.task.unwrap().singleton);
+    assert_eq!(singleton.priority, 5);
 }
 
 #[test]

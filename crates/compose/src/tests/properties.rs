@@ -53,14 +53,14 @@ fn arb_document() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn a_document_never_panics(text in arb_document()) {
+    fn generated_document_never_panics(text in arb_document()) {
         let _ = load_text(&text);
         let sources = [Source::Stdin(text.clone()), Source::Stdin(text)];
         let _ = load(&sources, &BTreeMap::new(), "s");
     }
 
     #[test]
-    fn any_text_never_panics(text in "\\PC{0,200}|[-:{}\\[\\],&*!|>'\"%#\n a$]{0,80}") {
+    fn arbitrary_text_never_panics(text in "\\PC{0,200}|[-:{}\\[\\],&*!|>'\"%#\n a$]{0,80}") {
         let _ = load_text(&text);
         let _ = render(&[Source::Stdin(text.clone())], &BTreeMap::new(), false);
         let _ = interpolate::interpolate(&text, &BTreeMap::new());

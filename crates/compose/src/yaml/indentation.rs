@@ -15,10 +15,10 @@ pub fn find_invalid_indent(text: &str, number: usize) -> Option<usize> {
         if content.trim().is_empty() || content.starts_with('#') || in_block_scalar {
             continue;
         }
-        let closes = open.last().is_some_and(|last| *last > column);
+        let closes_block = open.last().is_some_and(|last| *last > column);
         open.retain(|start| *start <= column);
         if open.last() != Some(&column) {
-            if index + 1 == number && (closes || after_value) {
+            if index + 1 == number && (closes_block || after_value) {
                 return Some(column + 1);
             }
             open.push(column);

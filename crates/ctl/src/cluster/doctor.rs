@@ -40,7 +40,7 @@ impl DoctorFlags {
                 report.findings.extend(degraded_services(&response));
                 match call!(client, list_stack_quotas, ListStackQuotasRequest {}) {
                     Ok(response) => {
-                        report.findings.extend(response.quotas.iter().flat_map(over_quota))
+                        report.findings.extend(response.quotas.iter().flat_map(quota_findings))
                     }
                     Err(error) => report.skipped_checks.push(format!("stack quotas: {error}")),
                 }
@@ -83,7 +83,7 @@ fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
 
 /// Returns the resources of which a stack uses more than its quota. The shared quota is skipped: it also
 /// counts the admins' own services, and matters only to operators without `--stack`.
-fn over_quota(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
+fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
     let is_over = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
     Resource::ALL.into_iter().filter(is_over).map(|resource| {
         let [used, limit] =
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_findings_with_node_and_remedy() {
+    fn prints_findings_with_node_and_remediation() {
         let mut node = NodeDiagnosis { hostname: "w1".into(), ..NodeDiagnosis::default() };
         node.checks.insert("names".into(), 4);
         node.checks.insert("addresses".into(), 12);
@@ -200,7 +200,7 @@ mod tests {
         let problems = |stack: &str, used| {
             let quota =
                 StackQuotaStatus { stack: stack.into(), limits: replicas(2), used: replicas(used) };
-            over_quota(&quota).map(|finding| finding.problem).collect::<Vec<_>>()
+            quota_findings(&quota).map(|finding| finding.problem).collect::<Vec<_>>()
         };
         assert!(problems("shop", 3)[0].starts_with("replicas 3 exceeds its quota of 2"));
         assert!(problems("shop", 2).is_empty() && problems("", 3).is_empty());

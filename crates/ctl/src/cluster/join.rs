@@ -102,20 +102,20 @@ impl JoinFlags {
 fn reexec_without_token(token: &str) {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    if let Some(rest) = without_token(args) {
+    if let Some(filtered_args) = without_token(args) {
         let mut command = Command::new("/proc/self/exe");
         // `exec` returns only if it fails.
-        let _ = command.arg0(name).args(rest).env(TOKEN_ENV, token).exec();
+        let _ = command.arg0(name).args(filtered_args).env(TOKEN_ENV, token).exec();
     }
 }
 
 /// Removes `--token` from the arguments. Returns `None` if it is not present.
 fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
-    let (mut rest, mut has_token) = (Vec::new(), false);
+    let (mut filtered_args, mut has_token) = (Vec::new(), false);
     while let Some(arg) = args.next() {
         if arg == "--" {
-            rest.push(arg);
-            rest.extend(args);
+            filtered_args.push(arg);
+            filtered_args.extend(args);
             break;
         }
         if arg == "--token" {
@@ -124,10 +124,10 @@ fn without_token(mut args: impl Iterator<Item = OsString>) -> Option<Vec<OsStrin
         } else if arg.as_encoded_bytes().starts_with(b"--token=") {
             has_token = true;
         } else {
-            rest.push(arg);
+            filtered_args.push(arg);
         }
     }
-    has_token.then_some(rest)
+    has_token.then_some(filtered_args)
 }
 
 #[cfg(test)]
@@ -139,12 +139,12 @@ mod tests {
     #[test]
     fn strips_token_in_both_flag_forms() {
         let without = |args: &str| {
-            let rest = without_token(args.split(' ').map(OsString::from))?;
-            Some(rest.join(OsStr::new(" ")).into_string().unwrap())
+            let filtered_args = without_token(args.split(' ').map(OsString::from))?;
+            Some(filtered_args.join(OsStr::new(" ")).into_string().unwrap())
         };
-        let rest = Some("join --listen-addr a m:2377".to_owned());
-        assert_eq!(without("join --token SWMTKN --listen-addr a m:2377"), rest);
-        assert_eq!(without("join --listen-addr a --token=SWMTKN m:2377"), rest);
+        let filtered_args = Some("join --listen-addr a m:2377".to_owned());
+        assert_eq!(without("join --token SWMTKN --listen-addr a m:2377"), filtered_args);
+        assert_eq!(without("join --listen-addr a --token=SWMTKN m:2377"), filtered_args);
         assert_eq!(without("join --token-file - m:2377"), None);
         assert_eq!(without("join -- --token"), None);
     }

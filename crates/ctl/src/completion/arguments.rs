@@ -138,7 +138,7 @@ fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
 fn complete_filter(
     prefix: &OsStr,
     keys: &[(String, Vec<String>)],
-    listed: &'static [Kind],
+    kinds: &'static [Kind],
     target: &Target,
 ) -> Vec<CompletionCandidate> {
     let text = prefix.to_string_lossy();
@@ -148,7 +148,7 @@ fn complete_filter(
     let entry = keys.iter().find(|(entry, _)| entry == key).map(|(_, values)| values.clone());
     let values = match (entry, key) {
         (Some(values), _) if !values.is_empty() => values,
-        (Some(_), "before" | "name" | "since") => names::list(listed, target),
+        (Some(_), "before" | "name" | "since") => names::list(kinds, target),
         (Some(_), "ancestor" | "image" | "reference") => names::list(&[Kind::Image], target),
         (Some(_), "config") => names::list(&[Kind::Config], target),
         (Some(_), "container") => names::list(&[Kind::Container], target),

@@ -80,10 +80,10 @@ impl CpFlags {
             (Location::Local(_), Location::Local(_)) => {
                 bail!("must specify at least one container path, such as web.1:/etc/hosts")
             }
-            (Location::Container(from, requested), Location::Container(to, dir)) => {
+            (Location::Container(from, source_arg), Location::Container(to, dir)) => {
                 let (from, to) = (open(from).await?, open(to).await?);
-                let path = from.resolve_source(requested, self.follow_link).await?;
-                let target = Target::resolve(requested, dir, to.is_dir(dir).await?)?;
+                let path = from.resolve_source(source_arg, self.follow_link).await?;
+                let target = Target::resolve(source_arg, dir, to.is_dir(dir).await?)?;
                 if from.container.id == to.container.id && target.is_within(&path) {
                     bail!("cannot copy {} into itself", self.source);
                 }
@@ -122,7 +122,7 @@ impl ContainerFs {
     /// Copies a local path into the container. The copy is named `source_name` if `dest` is an existing directory.
     async fn put(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
         if path == STDIO_PATH {
-            let (writer, body) = upload();
+            let (writer, body) = upload_channel();
             let read_task = tokio::task::spawn_blocking(move || {
                 io::copy(&mut io::stdin().lock(), &mut { writer })
             });
@@ -132,7 +132,7 @@ impl ContainerFs {
         fs::symlink_metadata(path).with_context(|| path.to_owned())?;
         let name_source = if path.ends_with("/.") || path == "." { path } else { &source_name };
         let Target { dir, name } = Target::resolve(name_source, dest, self.is_dir(dest).await?)?;
-        let (writer, body) = upload();
+        let (writer, body) = upload_channel();
         let source = path.to_owned();
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
@@ -143,17 +143,17 @@ impl ContainerFs {
 
     /// Copies a container path to the local filesystem. The copy is named after `requested`, the user's argument,
     /// because with `-L` the container controls `path` and could otherwise overwrite any file below the destination.
-    async fn get(&self, path: &str, requested: &str, dest: &str) -> Result<()> {
+    async fn get(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
             let mut archive =
-                self.read(path, &base_name(requested)).await?.into_body().into_data_stream();
+                self.read(path, &base_name(source_arg)).await?.into_body().into_data_stream();
             while let Some(chunk) = archive.next().await {
                 output::raw(&chunk.context("lost connection to the container")?)?;
             }
             return Ok(());
         }
         let is_dir = fs::metadata(dest).ok().map(|metadata| metadata.is_dir());
-        let target = Target::resolve(requested, dest, is_dir)?;
+        let target = Target::resolve(source_arg, dest, is_dir)?;
         if !Path::new(&target.dir).is_dir() {
             bail!("no such directory: {}", target.dir);
         }
@@ -235,7 +235,7 @@ impl ContainerFs {
 }
 
 /// Returns a writer and the streaming request body that it feeds.
-fn upload() -> (ChannelWriter, Body) {
+fn upload_channel() -> (ChannelWriter, Body) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (ChannelWriter(sender), stream_body(ReceiverStream::new(receiver).map(Ok)))
 }

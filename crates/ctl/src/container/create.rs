@@ -163,7 +163,7 @@ impl CreateFlags {
             config["Cmd"] = json!(command);
         }
         host["AutoRemove"] = json!(self.rm);
-        host["RestartPolicy"] = restart_policy(&self.restart)?;
+        host["RestartPolicy"] = parse_restart_policy(&self.restart)?;
         self.process.apply(is_attached, &mut config, &mut host)?;
         self.network.apply(&mut config, &mut host)?;
         self.storage.apply(&mut host)?;
@@ -174,7 +174,7 @@ impl CreateFlags {
     }
 }
 
-pub fn restart_policy(text: &str) -> Result<Value> {
+pub fn parse_restart_policy(text: &str) -> Result<Value> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
     let max_retries: u32 = max_retries.parse().ok().with_context(|| {
         format!("invalid restart policy \"{text}\": maximum retry count must be an integer")
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn parses_restart_policy_retry_count() {
-        assert_eq!(restart_policy("on-failure:3").unwrap()["MaximumRetryCount"], 3);
-        assert!(restart_policy("on-failure:x").is_err());
+        assert_eq!(parse_restart_policy("on-failure:3").unwrap()["MaximumRetryCount"], 3);
+        assert!(parse_restart_policy("on-failure:x").is_err());
     }
 }

@@ -77,10 +77,10 @@ impl SignalProxy {
 
 /// Runs `future`, failing early on SIGINT or SIGTERM. For use while signal handlers are installed.
 pub async fn interruptible<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    let mut terminated = signal(SignalKind::terminate())?;
+    let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {
         result = future => result,
         _ = tokio::signal::ctrl_c() => Err(interrupted()),
-        _ = terminated.recv() => Err(interrupted()),
+        _ = sigterm.recv() => Err(interrupted()),
     }
 }

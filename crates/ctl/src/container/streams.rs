@@ -25,7 +25,7 @@ const BUFFER_SIZE: usize = 64 << 10;
 /// Length of a multiplexed frame header: the stream ID is the first byte and the payload length is the last four. See
 /// `/containers/{id}/attach`.
 const HEADER_LEN: usize = 8;
-const STDERR: u8 = 2;
+const STDERR_STREAM_ID: u8 = 2;
 
 /// Options for attaching to the streams of a container or exec instance.
 #[derive(Debug, Clone)]
@@ -74,13 +74,13 @@ impl StreamOptions {
         let input_task =
             tokio::spawn(send_input(writer, self.attach_stdin, keys, detached.clone()));
         let _input_task = AbortOnDropHandle::new(input_task);
-        let mut terminated = signal(SignalKind::terminate())?;
+        let mut sigterm = signal(SignalKind::terminate())?;
         let output = async {
             if self.tty { copy_raw(&mut reader).await } else { copy_multiplexed(&mut reader).await }
         };
         tokio::select! {
             result = output => result?,
-            _ = terminated.recv(), if !self.proxy_signals => return Err(terminated_by_signal()),
+            _ = sigterm.recv(), if !self.proxy_signals => return Err(terminated_by_signal()),
         }
         if !detached.is_cancelled() {
             return Ok(StreamEnd::Closed);
@@ -100,13 +100,13 @@ async fn copy(
     let (mut buffer, mut remaining) = (vec![0; BUFFER_SIZE], count);
     while remaining > 0 {
         let limit = usize::try_from(remaining).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
-        let read = reader.read(&mut buffer[..limit]).await?;
-        if read == 0 {
+        let bytes_read = reader.read(&mut buffer[..limit]).await?;
+        if bytes_read == 0 {
             break;
         }
-        writer.write_all(&buffer[..read]).await?;
+        writer.write_all(&buffer[..bytes_read]).await?;
         writer.flush().await?;
-        remaining -= read as u64;
+        remaining -= bytes_read as u64;
     }
     Ok(count - remaining)
 }
@@ -123,7 +123,7 @@ pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io:
     while reader.read(&mut header[..1]).await? > 0 {
         reader.read_exact(&mut header[1..]).await?;
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]).into();
-        let copied = if header[0] == STDERR {
+        let copied = if header[0] == STDERR_STREAM_ID {
             copy(reader, &mut err, length).await?
         } else {
             copy(reader, &mut out, length).await?
@@ -174,14 +174,14 @@ impl RemoteTty {
     }
 
     async fn sync_size(self) {
-        let Ok(mut changed) = signal(SignalKind::window_change()) else { return };
+        let Ok(mut sigwinch) = signal(SignalKind::window_change()) else { return };
         loop {
             let [height, width] = size().map(|side| side.to_string());
             let size = [("h", height.as_str()), ("w", width.as_str())];
             // Ignore errors: the process may have exited already.
             let path = path(&[self.kind, &self.id, "resize"], &size);
             let _ = self.engine.post(path, &Value::Null).await;
-            if changed.recv().await.is_none() {
+            if sigwinch.recv().await.is_none() {
                 return;
             }
         }

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::create::restart_policy;
+use super::create::parse_restart_policy;
 use super::flags::limits::LimitFlags;
 use super::resolve::NodeFlag;
 use crate::client::Client;
@@ -32,7 +32,7 @@ impl UpdateFlags {
         let mut changes = json!({});
         self.limits.apply(&mut changes)?;
         if let Some(policy) = &self.restart {
-            changes["RestartPolicy"] = restart_policy(policy)?;
+            changes["RestartPolicy"] = parse_restart_policy(policy)?;
         }
         if changes.as_object().is_none_or(serde_json::Map::is_empty) {
             bail!("you must provide one or more flags when using this command");

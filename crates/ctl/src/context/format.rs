@@ -8,10 +8,10 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tar::{Archive, Builder, Header};
 
-pub const META: &str = "meta.json";
-pub const CA: &str = "ca.pem";
-pub const CERTIFICATE: &str = "cert.pem";
-pub const KEY: &str = "key.pem";
+pub const META_FILE: &str = "meta.json";
+pub const CA_FILE: &str = "ca.pem";
+pub const CERT_FILE: &str = "cert.pem";
+pub const KEY_FILE: &str = "key.pem";
 /// Archive directory for the TLS files, named after Docker's endpoint.
 const TLS_DIR: &str = "tls/docker";
 /// Maximum size of an archive entry in bytes. A certificate chain is only a few kilobytes.
@@ -44,12 +44,12 @@ impl TlsFiles {
             std::fs::read_to_string(&path)
                 .with_context(|| format!("failed to read {}", path.display()))
         };
-        Ok(Self { ca: file(CA)?, certificate: file(CERTIFICATE)?, key: file(KEY)? })
+        Ok(Self { ca: file(CA_FILE)?, certificate: file(CERT_FILE)?, key: file(KEY_FILE)? })
     }
 
     /// Returns the name and content of each file.
     pub fn entries(&self) -> [(&'static str, &str); 3] {
-        [(CA, &self.ca), (CERTIFICATE, &self.certificate), (KEY, &self.key)]
+        [(CA_FILE, &self.ca), (CERT_FILE, &self.certificate), (KEY_FILE, &self.key)]
     }
 }
 
@@ -83,7 +83,7 @@ impl Context {
         let meta = self.meta().to_string();
         let files = self.files.iter().flat_map(TlsFiles::entries);
         let files = files.map(|(name, text)| (format!("{TLS_DIR}/{name}"), text));
-        for (name, text) in [(META.to_owned(), meta.as_str())].into_iter().chain(files) {
+        for (name, text) in [(META_FILE.to_owned(), meta.as_str())].into_iter().chain(files) {
             let mut header = Header::new_gnu();
             header.set_size(text.len() as u64);
             header.set_mode(0o600);
@@ -104,13 +104,13 @@ impl Context {
             }
             entry.take(MAX_FILE_SIZE).read_to_string(&mut text)?;
             let file = path.strip_prefix(TLS_DIR).ok().and_then(Path::to_str);
-            match [CA, CERTIFICATE, KEY].iter().position(|name| file == Some(name)) {
+            match [CA_FILE, CERT_FILE, KEY_FILE].iter().position(|name| file == Some(name)) {
                 Some(index) => contents[index] = text,
-                None if path == Path::new(META) => meta = Some(serde_json::from_str(&text)?),
+                None if path == Path::new(META_FILE) => meta = Some(serde_json::from_str(&text)?),
                 None => {}
             }
         }
-        let Some(meta) = meta else { bail!("invalid context archive: missing {META}") };
+        let Some(meta) = meta else { bail!("invalid context archive: missing {META_FILE}") };
         let [ca, certificate, key] = contents;
         let has_files = !key.is_empty();
         Ok(Self::from_meta(name, &meta, has_files.then_some(TlsFiles { ca, certificate, key })))

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
-use super::format::{CA, CERTIFICATE, KEY};
+use super::format::{CA_FILE, CERT_FILE, KEY_FILE};
 use super::store::ContextStore;
 use crate::inspect::{self, FormatFlags};
 
@@ -30,7 +30,7 @@ impl InspectFlags {
                     let mut object = context.meta();
                     let has_files = context.files.is_some();
                     object["TLSMaterial"] = if has_files {
-                        json!({ "docker": [CA, CERTIFICATE, KEY] })
+                        json!({ "docker": [CA_FILE, CERT_FILE, KEY_FILE] })
                     } else {
                         json!({})
                     };

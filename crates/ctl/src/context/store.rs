@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::format::{Context, KEY, META, TlsFiles};
+use super::format::{Context, KEY_FILE, META_FILE, TlsFiles};
 use crate::endpoint::DEFAULT_SOCKET;
 use crate::private_file::StagingDir;
 
@@ -90,15 +90,15 @@ impl ContextStore {
         }
         swarm_api::name::validate_file(name)?;
         let dir = self.dir(name);
-        let text = match fs::read_to_string(dir.join(META)) {
+        let text = match fs::read_to_string(dir.join(META_FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 bail!("context {name} not found: run 'swarmctl context ls' to list contexts")
             }
             text => text.with_context(|| format!("failed to read {}", dir.display()))?,
         };
         let meta = serde_json::from_str(&text);
-        let meta = meta.with_context(|| format!("{}/{META}", dir.display()))?;
-        let files = dir.join(KEY).exists().then(|| TlsFiles::read(&dir)).transpose()?;
+        let meta = meta.with_context(|| format!("{}/{META_FILE}", dir.display()))?;
+        let files = dir.join(KEY_FILE).exists().then(|| TlsFiles::read(&dir)).transpose()?;
         Ok(Context::from_meta(name, &meta, files))
     }
 
@@ -114,7 +114,7 @@ impl ContextStore {
         fs::create_dir_all(&parent)
             .with_context(|| format!("failed to create directory {}", parent.display()))?;
         let staging = StagingDir::new(&dir)?;
-        staging.write(META, &context.meta().to_string())?;
+        staging.write(META_FILE, &context.meta().to_string())?;
         for (name, text) in context.files.iter().flat_map(TlsFiles::entries) {
             staging.write(name, text)?;
         }
@@ -156,7 +156,7 @@ mod tests {
         store.set_current("prod").unwrap();
         assert_eq!(store.current().unwrap(), "prod");
         assert!(store.list().unwrap() == [context]);
-        let key = store.dir("prod").join(KEY);
+        let key = store.dir("prod").join(KEY_FILE);
         assert_eq!(fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
         store.set_current(DEFAULT).unwrap();
         store.remove("prod").unwrap();

@@ -43,7 +43,7 @@ pub async fn save(response: Response<Incoming>, file: Option<&Path>) -> Result<(
     let temp_file = temp_file.with_context(context)?;
     let mut writer = tokio::fs::File::from_std(temp_file.reopen().with_context(context)?);
     tokio::select! {
-        copied = copy(response, &mut writer) => copied?,
+        result = copy(response, &mut writer) => result?,
         // Handle Ctrl-C so that the partial file is removed.
         _ = tokio::signal::ctrl_c() => return Err(interrupted()),
     }

@@ -275,8 +275,10 @@ async fn registry_config(dockerfile: &str) -> String {
     // Ignore parse errors; the node reports them.
     let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
     for stage in stages {
-        let is_stage = stage.base.contains('$') || stage.base == "scratch";
-        let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_stage) else { continue };
+        let is_skipped = stage.base.contains('$') || stage.base == "scratch";
+        let Some(image) = ImageRef::parse(&stage.base).ok().filter(|_| !is_skipped) else {
+            continue;
+        };
         if auths.contains_key(&image.domain) {
             continue;
         }

@@ -108,7 +108,7 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
         image[key].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
     };
     let digests = strings("RepoDigests");
-    let digest_of = |repository: &str| {
+    let find_digest = |repository: &str| {
         let mut pairs = digests.iter().filter_map(|name| name.split_once('@'));
         pairs.find(|(name, _)| *name == repository).map_or(NONE, |(_, digest)| digest)
     };
@@ -136,9 +136,9 @@ pub fn image_rows(image: &Value, host: &str, now: SystemTime, no_trunc: bool) ->
     let split = |name: &&str| match name.rsplit_once(':') {
         // A colon before a slash separates the registry's port, not a tag.
         Some((repository, tag)) if !tag.contains('/') => {
-            row(repository, tag, digest_of(repository))
+            row(repository, tag, find_digest(repository))
         }
-        _ => row(name, NONE, digest_of(name)),
+        _ => row(name, NONE, find_digest(name)),
     };
     names.iter().map(split).collect()
 }

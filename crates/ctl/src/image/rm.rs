@@ -32,8 +32,8 @@ impl RmFlags {
         let mut errors = Vec::new();
         for image in &self.images {
             let path = path(&["images", image], &[("force", force)]);
-            let removed = async { read_json(engine.request(Method::DELETE, path).await?).await };
-            match removed.await {
+            let request = async { read_json(engine.request(Method::DELETE, path).await?).await };
+            match request.await {
                 Ok(removed) => print_removed(&removed)?,
                 Err(error) => errors.push(error),
             }

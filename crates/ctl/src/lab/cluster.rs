@@ -37,7 +37,7 @@ pub struct Member {
 }
 
 /// Creates the cluster or adds missing members, and waits until all are ready.
-pub async fn format(members: &[Member]) -> Result<()> {
+pub async fn form_cluster(members: &[Member]) -> Result<()> {
     let mut clients = Vec::new();
     for member in members {
         clients.push(

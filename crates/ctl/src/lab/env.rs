@@ -20,7 +20,7 @@ impl EnvFlags {
     /// Prints an `export` command for the shell to evaluate.
     pub async fn run(self) -> Result<()> {
         let node = self.node;
-        let host = self.lab.with_lab(move |lab| Ok(lab.env(&node)?)).await?;
+        let host = self.lab.with_lab(move |lab| Ok(lab.socket_url(&node)?)).await?;
         Ok(output::line(format_args!("export SWARM_HOST={host}"))?)
     }
 }

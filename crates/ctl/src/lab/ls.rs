@@ -73,6 +73,6 @@ fn row(lab: &str, status: &HostStatus) -> Value {
         "Role": role,
         "Address": status.host.address.to_string(),
         "State": state,
-        "Network": if status.cut { "cut" } else { "connected" },
+        "Network": if status.is_link_down { "cut" } else { "connected" },
     })
 }

@@ -52,7 +52,7 @@ impl UpFlags {
         let _lock = blocking(move || Ok(lock_lab.lock_formation(&print_step)?)).await?;
         let wait_lab = lab.clone();
         blocking(move || {
-            for host in wait_lab.nodes() {
+            for host in wait_lab.hosts() {
                 wait_lab.wait_ready(&host.name, DAEMON_TIMEOUT)?;
             }
             Ok(())
@@ -60,15 +60,15 @@ impl UpFlags {
         .await?;
         if !self.no_cluster {
             let mut members = Vec::new();
-            for host in lab.nodes() {
+            for host in lab.hosts() {
                 members.push(Member {
                     name: host.name.clone(),
                     address: host.address.to_string(),
                     manager: host.role == Role::Manager,
-                    socket: lab.env(&host.name)?,
+                    socket: lab.socket_url(&host.name)?,
                 });
             }
-            cluster::format(&members).await?;
+            cluster::form_cluster(&members).await?;
         }
         self.print_next_steps(lab.name())
     }

@@ -54,7 +54,7 @@ impl DfFlags {
         let rows = usage.networks.iter().map(row).collect();
         Listing { columns: COLUMNS, rows, key: "ID" }.print(&self.table.clone().into())?;
         if self.table.is_plain() {
-            output::multiline(&pools(&usage.pools))?;
+            output::multiline(&format_pools(&usage.pools))?;
             if let Some(scale) = &self.scale {
                 output::line(format_args!("\n{}", estimate(scale, &usage)))?;
             }
@@ -80,7 +80,7 @@ fn row(usage: &NetworkUsage) -> Value {
     })
 }
 
-fn pools(pools: &[PoolUsage]) -> String {
+fn format_pools(pools: &[PoolUsage]) -> String {
     let mut lines = vec!["\nPOOL\tPREFIX\tSUBNETS\tUSED\tFREE".to_owned()];
     lines.extend(pools.iter().map(|p| {
         let used = p.subnets.saturating_sub(p.free);
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn estimate_reports_shortfall_and_remedy() {
+    fn estimate_reports_shortfall_with_hint() {
         let network = NetworkUsage {
             name: "app".into(),
             additional_tasks: 7,

@@ -40,7 +40,7 @@ impl InspectFlags {
             }
         }
         let objects = if self.verbose {
-            verbose(client, &networks).await?
+            verbose_objects(client, &networks).await?
         } else {
             networks.iter().map(swarm_docker_types::network::network).collect()
         };
@@ -48,7 +48,7 @@ impl InspectFlags {
     }
 }
 
-async fn verbose(client: &Client, networks: &[Network]) -> Result<Vec<Value>> {
+async fn verbose_objects(client: &Client, networks: &[Network]) -> Result<Vec<Value>> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let services = call!(client, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(client, list_tasks, ListTasksRequest::default())?.tasks;

@@ -63,8 +63,8 @@ fn should_prune(network: &Network, filters: &FilterSet, until: Option<i64>) -> b
     let ingress = network.spec.as_ref().is_some_and(|s| s.ingress);
     let excluded =
         !filters.values("label!").is_empty() && filters.labels_match("label!", network.labels());
-    let old = until.is_none_or(|until| created.is_some_and(|created| created < until));
-    !ingress && !excluded && old && filters.labels_match("label", network.labels())
+    let is_old_enough = until.is_none_or(|until| created.is_some_and(|created| created < until));
+    !ingress && !excluded && is_old_enough && filters.labels_match("label", network.labels())
 }
 
 #[cfg(test)]

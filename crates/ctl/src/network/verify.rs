@@ -113,7 +113,7 @@ fn evaluate(
     for path in &probe.paths {
         let to = names.host(&path.node_id);
         rows.push(row(name, (from, to), probe, path));
-        let violations = faults(encrypted, probe, path);
+        let violations = find_violations(encrypted, probe, path);
         errors.extend(
             violations
                 .iter()
@@ -123,16 +123,16 @@ fn evaluate(
 }
 
 fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &PeerPath) -> Value {
-    let canary = match path.rtt.as_ref().map(to_std) {
+    let probe_status = match path.rtt.as_ref().map(to_std) {
         Some(time) => format!("arrived in {}", millis(time)),
         None => "lost".to_owned(),
     };
-    let wire = match probe.plaintext_packets {
+    let payload = match probe.plaintext_packets {
         _ if path.rtt.is_none() => "-",
         0 => "unreadable",
         _ => "readable",
     };
-    let packet = if path.path_mtu == probe.mtu {
+    let path_mtu = if path.path_mtu == probe.mtu {
         path.path_mtu.to_string()
     } else {
         format!("{} of {}", path.path_mtu, probe.mtu)
@@ -141,10 +141,10 @@ fn row(name: &str, (from, to): (&str, &str), probe: &NetworkProbeResult, path: &
         "Network": name,
         "From": from,
         "To": to,
-        "Probe": canary,
-        "Payload": wire,
+        "Probe": probe_status,
+        "Payload": payload,
         "SpoofedFrame": if path.accepts_spoofed { "accepted" } else { "rejected" },
-        "PathMTU": packet,
+        "PathMTU": path_mtu,
     })
 }
 
@@ -153,24 +153,24 @@ fn millis(time: Duration) -> String {
 }
 
 /// Returns the network guarantees that this path violates.
-fn faults(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath) -> Vec<String> {
-    let mut faults = Vec::new();
+fn find_violations(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath) -> Vec<String> {
+    let mut violations = Vec::new();
     if path.rtt.is_none() {
-        faults.push("no packets are delivered".to_owned());
+        violations.push("no packets are delivered".to_owned());
     } else if path.path_mtu < probe.mtu {
-        faults.push(format!(
+        violations.push(format!(
             "packets larger than {} bytes are dropped, but the network MTU is {}: recreate the \
              network with --opt mtu={0}",
             path.path_mtu, probe.mtu
         ));
     }
     if encrypted && probe.plaintext_packets > 0 {
-        faults.push("traffic is not encrypted on the wire".to_owned());
+        violations.push("traffic is not encrypted on the wire".to_owned());
     }
     if path.accepts_spoofed {
-        faults.push("frames from outside the network are accepted".to_owned());
+        violations.push("frames from outside the network are accepted".to_owned());
     }
-    faults
+    violations
 }
 
 #[cfg(test)]
@@ -186,8 +186,11 @@ mod tests {
         let rtt = Some(swarm_api::time::to_proto(Duration::from_micros(400)));
         let path = PeerPath { rtt, path_mtu: 1390, accepts_spoofed: true, ..PeerPath::default() };
         let (probe, path) = probe_result(path, 2);
-        assert_eq!(faults(false, &probe, &path), ["frames from outside the network are accepted"]);
-        assert_eq!(faults(true, &probe, &path).len(), 2);
+        assert_eq!(
+            find_violations(false, &probe, &path),
+            ["frames from outside the network are accepted"]
+        );
+        assert_eq!(find_violations(true, &probe, &path).len(), 2);
         let actual = row("app", ("a", "b"), &probe, &path);
         assert_eq!(actual["Probe"], "arrived in 0.4 ms");
         assert_eq!(
@@ -197,17 +200,17 @@ mod tests {
     }
 
     #[test]
-    fn reports_mtu_problem_with_remedy() {
+    fn reports_mtu_problem_with_hint() {
         let rtt = Some(swarm_api::time::to_proto(Duration::ZERO));
         let (probe, path) =
             probe_result(PeerPath { rtt, path_mtu: 1280, ..PeerPath::default() }, 0);
-        let message = faults(true, &probe, &path).join("");
+        let message = find_violations(true, &probe, &path).join("");
         assert!(
             message.contains("larger than 1280 bytes") && message.ends_with("--opt mtu=1280"),
             "{message}"
         );
         assert_eq!(row("app", ("a", "b"), &probe, &path)["PathMTU"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
-        assert_eq!(faults(true, &probe, &path), ["no packets are delivered"]);
+        assert_eq!(find_violations(true, &probe, &path), ["no packets are delivered"]);
     }
 }

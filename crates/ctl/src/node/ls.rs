@@ -110,10 +110,11 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
     let is_self = node.id == self_id;
     let state = capitalize(state(status.state()));
     let skew = format_skew(status.clock_skew_ms);
-    let disk = status.disk.map(|disk| disk.available).unwrap_or_default();
+    let disk_available =
+        status.disk.map(|disk_available| disk_available.available).unwrap_or_default();
     let clock = if skew.is_empty() { skew.clone() } else { format!("clock {skew}") };
     let remarks: Vec<&str> =
-        [clock.as_str(), &disk].into_iter().filter(|n| !n.is_empty()).collect();
+        [clock.as_str(), &disk_available].into_iter().filter(|n| !n.is_empty()).collect();
     let annotated_state = match remarks.as_slice() {
         [] => state.clone(),
         remarks => format!("{state} ({})", remarks.join(", ")),
@@ -129,7 +130,7 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Value {
         "Status": state,
         "_Status": annotated_state,
         "ClockSkew": skew,
-        "DiskAvailable": disk,
+        "DiskAvailable": disk_available,
         "Availability": capitalize(availability(spec.availability())),
         "ManagerStatus": manager_status(node),
         "TLSStatus": tls_status(node, root_digest),

@@ -88,8 +88,12 @@ pub struct Progress {
 impl Progress {
     /// Formats the distinct reasons of non-running slots as a single-line suffix.
     pub fn reasons(&self) -> String {
-        let reasons: BTreeSet<&str> =
-            self.slots.iter().map(|s| s.reason.as_str()).filter(|w| !w.is_empty()).collect();
+        let reasons: BTreeSet<&str> = self
+            .slots
+            .iter()
+            .map(|s| s.reason.as_str())
+            .filter(|reason| !reason.is_empty())
+            .collect();
         if reasons.is_empty() {
             String::new()
         } else {
@@ -135,22 +139,22 @@ impl ProgressState {
     }
 
     /// Updates the state with an observation and returns the current progress.
-    pub fn advance(&mut self, observed: &Observation<'_>) -> Progress {
+    pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
         self.initial_tasks
-            .get_or_insert_with(|| observed.tasks.iter().map(|t| t.id.clone()).collect());
-        if let Some(status) = &observed.service.job_status {
-            return self.job_progress(observed, status);
+            .get_or_insert_with(|| observation.tasks.iter().map(|t| t.id.clone()).collect());
+        if let Some(status) = &observation.service.job_status {
+            return self.job_progress(observation, status);
         }
-        let slots = by_slot(observed.tasks);
-        let restart = restart_policy(observed.service);
-        let desired = observed.service.replicas().unwrap_or(observed.counts.desired);
-        let mut messages = self.new_failures(observed.tasks);
+        let slots = by_slot(observation.tasks);
+        let restart = restart_policy(observation.service);
+        let desired = observation.service.replicas().unwrap_or(observation.counts.desired);
+        let mut messages = self.new_failures(observation.tasks);
         let done = slots.values().filter(|tasks| is_done(tasks, &restart)).count() as u64;
         let all_done = done >= desired;
         let status = self
-            .check_update(observed.service, all_done, &mut messages)
+            .check_update(observation.service, all_done, &mut messages)
             .or_else(|| self.check_slots(&slots, &restart))
-            .unwrap_or_else(|| self.check_stability(observed, desired, all_done, &mut messages));
+            .unwrap_or_else(|| self.check_stability(observation, desired, all_done, &mut messages));
         Progress {
             overall: (done.min(desired), desired),
             rolling_back: self.rolling_back,
@@ -268,7 +272,7 @@ impl ProgressState {
     /// Verifies that all tasks remain running for the service's monitor period.
     fn check_stability(
         &mut self,
-        observed: &Observation<'_>,
+        observation: &Observation<'_>,
         desired: u64,
         all_done: bool,
         messages: &mut Vec<String>,
@@ -281,13 +285,13 @@ impl ProgressState {
         }
         let total = match desired {
             _ if !self.verify => Duration::ZERO,
-            0 if observed.service.is_global() => GLOBAL_TASKS_DELAY,
+            0 if observation.service.is_global() => GLOBAL_TASKS_DELAY,
             0 => Duration::ZERO,
-            _ => monitor_period(observed.service, self.rolling_back),
+            _ => monitor_period(observation.service, self.rolling_back),
         };
-        let since = *self.stable_since.get_or_insert(observed.elapsed);
-        let stable_for = observed.elapsed.saturating_sub(since);
-        let updating = observed.service.is_updating() && !observed.service.is_update_paused();
+        let since = *self.stable_since.get_or_insert(observation.elapsed);
+        let stable_for = observation.elapsed.saturating_sub(since);
+        let updating = observation.service.is_updating() && !observation.service.is_update_paused();
         let required = if updating && !total.is_zero() { total + MONITOR_GRACE } else { total };
         if stable_for >= required {
             Status::Done

@@ -176,18 +176,18 @@ fn write_update_config(out: &mut PrettyOutput, title: &str, config: Option<&Upda
     out.line(" Order", order(config.order()));
 }
 
-fn write_container(out: &mut PrettyOutput, c: &ContainerSpec) {
+fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     out.0.push("ContainerSpec:".into());
-    out.line(" Image", &c.image);
-    out.line_if_set(" Command", &c.command.join(" "));
-    out.line_if_set(" Args", &c.args.join(" "));
-    out.line_if_set(" Env", &c.env.join(" "));
-    out.line_if_set(" Dir", &c.dir);
-    out.line_if_set(" User", &c.user);
-    if !c.mounts.is_empty() {
+    out.line(" Image", &container.image);
+    out.line_if_set(" Command", &container.command.join(" "));
+    out.line_if_set(" Args", &container.args.join(" "));
+    out.line_if_set(" Env", &container.env.join(" "));
+    out.line_if_set(" Dir", &container.dir);
+    out.line_if_set(" User", &container.user);
+    if !container.mounts.is_empty() {
         out.0.push("Mounts:".into());
     }
-    for m in &c.mounts {
+    for m in &container.mounts {
         let kind = match m.r#type() {
             mount::Type::Volume => "volume",
             mount::Type::Bind => "bind",
@@ -197,8 +197,11 @@ fn write_container(out: &mut PrettyOutput, c: &ContainerSpec) {
         out.0.push(format!(" {} -> {} ({kind}){access}", m.source, m.target));
     }
     for (title, names) in [
-        ("Secrets", c.secrets.iter().map(|s| (&s.secret_name, &s.file)).collect::<Vec<_>>()),
-        ("Configs", c.configs.iter().map(|s| (&s.config_name, &s.file)).collect()),
+        (
+            "Secrets",
+            container.secrets.iter().map(|s| (&s.secret_name, &s.file)).collect::<Vec<_>>(),
+        ),
+        ("Configs", container.configs.iter().map(|s| (&s.config_name, &s.file)).collect()),
     ] {
         if !names.is_empty() {
             out.0.push(format!("{title}:"));
@@ -211,16 +214,16 @@ fn write_container(out: &mut PrettyOutput, c: &ContainerSpec) {
 }
 
 fn write_resources(out: &mut PrettyOutput, title: &str, resources: Option<&Resources>) {
-    let Some(r) = resources else { return };
+    let Some(resources) = resources else { return };
     out.0.push(format!(" {title}:"));
-    if r.nano_cpus > 0 {
-        out.line("  CPU", r.nano_cpus as f64 / 1e9);
+    if resources.nano_cpus > 0 {
+        out.line("  CPU", resources.nano_cpus as f64 / 1e9);
     }
-    if let Ok(bytes @ 1..) = u64::try_from(r.memory_bytes) {
+    if let Ok(bytes @ 1..) = u64::try_from(resources.memory_bytes) {
         out.line("  Memory", swarm_api::size::format_binary(bytes));
     }
-    if r.pids > 0 {
-        out.line("  PIDs", r.pids);
+    if resources.pids > 0 {
+        out.line("  PIDs", resources.pids);
     }
 }
 

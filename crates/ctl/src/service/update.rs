@@ -186,29 +186,25 @@ impl ListFlags {
         self.apply_container(container_mut(task))
     }
 
-    fn apply_container(&self, apply_container: &mut ContainerSpec) -> Result<()> {
-        let labels = &mut apply_container.labels;
+    fn apply_container(&self, container: &mut ContainerSpec) -> Result<()> {
+        let labels = &mut container.labels;
         lists::update_map(labels, &self.container_label_add, &self.container_label_rm)?;
-        lists::remove_env(&mut apply_container.env, &self.env_rm);
+        lists::remove_env(&mut container.env, &self.env_rm);
         let lookup_env = |name: &str| std::env::var(name).ok();
         let added = lists::parse_env(&self.env_add, lookup_env)?;
-        lists::add_env(&mut apply_container.env, added);
-        apply_container.mounts.retain(|m| {
+        lists::add_env(&mut container.env, added);
+        container.mounts.retain(|m| {
             !self.mount_rm.contains(&m.target)
                 && !self.mount_add.iter().any(|new| new.target == m.target)
         });
-        apply_container.mounts.extend(self.mount_add.iter().cloned());
+        container.mounts.extend(self.mount_add.iter().cloned());
         let is_removed =
             |name: &str, id: &str, rm: &[String]| rm.iter().any(|r| r == name || r == id);
-        apply_container
-            .secrets
-            .retain(|s| !is_removed(&s.secret_name, &s.secret_id, &self.secret_rm));
-        apply_container.secrets.extend(lists::parse_all(&self.secret_add, lists::parse_secret)?);
-        apply_container
-            .configs
-            .retain(|c| !is_removed(&c.config_name, &c.config_id, &self.config_rm));
-        apply_container.configs.extend(lists::parse_all(&self.config_add, lists::parse_config)?);
-        check_unique_targets(apply_container)
+        container.secrets.retain(|s| !is_removed(&s.secret_name, &s.secret_id, &self.secret_rm));
+        container.secrets.extend(lists::parse_all(&self.secret_add, lists::parse_secret)?);
+        container.configs.retain(|c| !is_removed(&c.config_name, &c.config_id, &self.config_rm));
+        container.configs.extend(lists::parse_all(&self.config_add, lists::parse_config)?);
+        check_unique_targets(container)
     }
 }
 

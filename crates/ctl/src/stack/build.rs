@@ -37,8 +37,8 @@ pub async fn build_images(
         if let Some(push_ref) = &push_ref {
             push(&Engine::new(client, None), push_ref, output_mode).await?;
         }
-        let built = resolve_local(client, &name).await;
-        built.with_context(|| format!("image {name} not found after build"))?.apply(spec);
+        let pinned_image = resolve_local(client, &name).await;
+        pinned_image.with_context(|| format!("image {name} not found after build"))?.apply(spec);
         // The next deployment compares this label with its own build result.
         let pinned = image_mut(spec).clone();
         let annotations = spec.annotations.get_or_insert_default();

@@ -47,8 +47,8 @@ fn versions_of_kind<'a, T: Stored>(
     names: impl Iterator<Item = &'a String> + Clone,
     objects: &[T],
 ) -> Vec<Version> {
-    let named = DeclaredNames::new(names.clone());
-    let candidates = names.flat_map(|name| named.versions(objects, name).into_values());
+    let declared = DeclaredNames::new(names.clone());
+    let candidates = names.flat_map(|name| declared.versions(objects, name).into_values());
     let in_stack = candidates.filter(|object| stack_name(*object) == Some(stack));
     in_stack.map(|o| Version { kind, id: o.id().to_owned(), name: o.name().to_owned() }).collect()
 }

@@ -47,14 +47,14 @@ impl LogsFlags {
         if services.is_empty() {
             bail!("all services in stack {} have a TTY: use --raw to read their logs", self.stack);
         }
-        let (sender, later) = mpsc::channel(CHANNEL_CAPACITY);
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let watcher = ServiceWatcher { stack: self.stack, seen_ids, include_tty: self.read.raw };
         let watch_task =
             self.read.follow.then(|| tokio::spawn(watcher.run(client.clone(), sender)));
         let _watch_guard = watch_task.map(AbortOnDropHandle::new);
         let service_ids = services.into_iter().map(|service| service.id).collect();
         let selector = LogSelector { service_ids, ..LogSelector::default() };
-        let source = LogSource { selector, new_services: Some(later), colorize: true };
+        let source = LogSource { selector, new_services: Some(receiver), colorize: true };
         read(client, &self.read, options, source).await
     }
 }

@@ -31,7 +31,7 @@ pub enum QuotaCommand {
     Ls(ListFlags),
     /// Remove a quota, so that the default applies
     #[command(alias = "remove")]
-    Rm(Target),
+    Rm(QuotaTarget),
     /// Set limits of a quota; unspecified limits are unchanged
     Set(SetFlags),
 }
@@ -39,7 +39,7 @@ pub enum QuotaCommand {
 /// Selects a stack's quota or the default quota.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-pub struct Target {
+pub struct QuotaTarget {
     /// Select the default for all stacks instead of one stack
     #[arg(long)]
     default: bool,
@@ -68,7 +68,7 @@ pub struct SetFlags {
     #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
     size: Option<u64>,
     #[command(flatten)]
-    target: Target,
+    target: QuotaTarget,
 }
 
 impl QuotaCommand {
@@ -99,7 +99,7 @@ impl QuotaCommand {
     }
 }
 
-impl Target {
+impl QuotaTarget {
     /// Returns the stack name for requests, which is empty for the default quota.
     fn key(&self) -> Result<String> {
         self.stack.as_deref().map_or(Ok(()), validate_name)?;

@@ -100,8 +100,10 @@ pub fn full_batch(
         }
     });
     let removals = plan.prune.iter().map(|s| Change::RemoveService(remove_service(s)));
-    let secret_updates = plan.existing_secrets.iter().map(|(s, k)| (secret_with_data(s, b""), k));
-    let config_updates = plan.existing_configs.iter().map(|(c, k)| (config_with_data(c, b""), k));
+    let secret_updates =
+        plan.existing_secrets.iter().map(|(s, stored)| (secret_with_data(s, b""), stored));
+    let config_updates =
+        plan.existing_configs.iter().map(|(c, stored)| (config_with_data(c, b""), stored));
     let secrets = plan.secrets.iter().map(|s| secret_with_data(s, PLACEHOLDER_DATA));
     let configs = plan.configs.iter().map(|c| config_with_data(c, PLACEHOLDER_DATA));
     let changes = removals

@@ -19,8 +19,8 @@ impl DialStdioFlags {
         let daemon = daemon.with_context(|| format!("failed to connect to {}", path.display()))?;
         let (mut reader, mut writer) = daemon.into_split();
         let upstream = async {
-            let copied = copy(&mut stdin(), &mut writer).await;
-            writer.shutdown().await.and(copied)
+            let result = copy(&mut stdin(), &mut writer).await;
+            writer.shutdown().await.and(result)
         };
         let downstream = async { copy(&mut reader, &mut stdout()).await };
         tokio::pin!(downstream);

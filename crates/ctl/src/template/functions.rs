@@ -46,8 +46,8 @@ pub fn with_header_functions(template: Template) -> Template {
     CELL_FUNCTIONS.iter().fold(template, |template, name| template.func(name, identity))
 }
 
-fn string_value(string_value: String) -> Value {
-    Value::String(string_value.into())
+fn string_value(text: String) -> Value {
+    Value::String(text.into())
 }
 
 fn exec_error(message: String) -> TemplateError {
@@ -76,12 +76,12 @@ pub fn adapt_format(args: &[Value]) -> Result<Value> {
     let Some(input) = format.as_str().filter(|input| !input.contains(['*', '['])) else {
         return Ok(format.clone());
     };
-    let (mut adapted, mut is_verb, mut values) = (String::new(), false, values.iter());
+    let (mut adapted, mut in_verb, mut values) = (String::new(), false, values.iter());
     for ch in input.chars() {
-        let verb_done = is_verb && !"+-# .0123456789".contains(ch);
+        let verb_done = in_verb && !"+-# .0123456789".contains(ch);
         let is_float = verb_done && ch != '%' && matches!(values.next(), Some(Value::Float(_)));
         adapted.push(if is_float && ch == 'v' { 'g' } else { ch });
-        is_verb = if is_verb { !verb_done } else { ch == '%' };
+        in_verb = if in_verb { !verb_done } else { ch == '%' };
     }
     Ok(string_value(adapted))
 }

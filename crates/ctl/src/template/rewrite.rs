@@ -22,10 +22,10 @@ pub const COUNT_CALL_FN: &str = "count call";
 
 /// Rewrites a parse tree. Fails if it calls an undefined function.
 pub fn rewrite_tree(list: &mut ListNode) -> Result<(), String> {
-    list.nodes.iter_mut().try_for_each(node)
+    list.nodes.iter_mut().try_for_each(rewrite_node)
 }
 
-fn node(node: &mut Node) -> Result<(), String> {
+fn rewrite_node(node: &mut Node) -> Result<(), String> {
     match node {
         Node::List(list) => rewrite_tree(list),
         Node::Action(action) => {
@@ -58,7 +58,7 @@ fn node(node: &mut Node) -> Result<(), String> {
 
 fn rewrite_pipeline(pipe: &mut PipeNode) -> Result<(), String> {
     inline_printf_input(pipe);
-    pipe.commands.iter_mut().try_for_each(command)
+    pipe.commands.iter_mut().try_for_each(rewrite_command)
 }
 
 /// Rewrites `x | printf "%v"` to `printf "%v" (x)`, so that all arguments are in one command.
@@ -91,12 +91,12 @@ fn new_pipeline(pos: Pos, commands: Vec<CommandNode>) -> PipeNode {
     PipeNode { pos, decl: Vec::new(), commands, is_assign: false }
 }
 
-fn command(command: &mut CommandNode) -> Result<(), String> {
+fn rewrite_command(command: &mut CommandNode) -> Result<(), String> {
     // A field with arguments, such as `.Label "k"`, is a function call.
     if command.args.len() > 1 && command.args.first().is_some_and(is_field) {
         command.args.insert(0, Expr::Identifier(command.pos, SmolStr::new("call")));
     }
-    command.args.iter_mut().try_for_each(expression)?;
+    command.args.iter_mut().try_for_each(rewrite_expression)?;
     // The `printf` in `gotmpl` does not support lists or maps and formats some numbers differently from Go.
     if is_printf(command) && command.args.len() > 2 {
         for arg in command.args.iter_mut().skip(2) {
@@ -115,7 +115,7 @@ fn is_field(expression: &Expr) -> bool {
     }
 }
 
-fn expression(expression: &mut Expr) -> Result<(), String> {
+fn rewrite_expression(expression: &mut Expr) -> Result<(), String> {
     let (pos, object, names) = match expression {
         Expr::Pipe(_, pipe) => return rewrite_pipeline(pipe),
         Expr::Identifier(_, name) if !functions::exists(name.as_str()) => {
@@ -126,7 +126,7 @@ fn expression(expression: &mut Expr) -> Result<(), String> {
             (*pos, Expr::Variable(*pos, name.clone(), Vec::new()), std::mem::take(names))
         }
         Expr::Chain(pos, object, names) => {
-            self::expression(object)?;
+            self::rewrite_expression(object)?;
             (*pos, (**object).clone(), std::mem::take(names))
         }
         _ => return Ok(()),

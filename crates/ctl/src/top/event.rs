@@ -5,27 +5,27 @@ use std::time::SystemTime;
 use swarm_api::{Node, Service, Task, TaskState};
 use swarm_docker_types::{node, service, task};
 
-use super::table::Tone;
+use super::table::Highlight;
 use crate::tasks::reason;
 
 /// An entry in the Events pane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub time: SystemTime,
-    pub tone: Tone,
+    pub highlight: Highlight,
     pub text: String,
 }
 
 /// Tone and text of an event, or `None` if the change is not reported.
-pub type EventMessage = Option<(Tone, String)>;
+pub type EventMessage = Option<(Highlight, String)>;
 
 /// Returns the tone for the state of a task.
-pub fn task_tone(task: &Task) -> Tone {
+pub fn task_highlight(task: &Task) -> Highlight {
     match task.state() {
-        TaskState::Running if task.should_run() => Tone::Good,
-        TaskState::Complete | TaskState::Shutdown | TaskState::Remove => Tone::Faint,
-        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tone::Bad,
-        _ => Tone::Busy,
+        TaskState::Running if task.should_run() => Highlight::Success,
+        TaskState::Complete | TaskState::Shutdown | TaskState::Remove => Highlight::Muted,
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Highlight::Error,
+        _ => Highlight::Warning,
     }
 }
 
@@ -41,7 +41,7 @@ pub fn task_event(previous: Option<&Task>, current: &Task, host: &str) -> EventM
         message => format!(": {message}"),
     };
     let state = task::state(current.state());
-    Some((task_tone(current), format!("{}: {state}{location}{suffix}", current.slot_name())))
+    Some((task_highlight(current), format!("{}: {state}{location}{suffix}", current.slot_name())))
 }
 
 /// Returns an event if a node joined, was removed, or changed state or availability.
@@ -49,15 +49,15 @@ pub fn node_event(previous: Option<&Node>, current: &Node, removed: bool) -> Eve
     let name = current.hostname();
     let Some(previous) = previous.filter(|_| !removed) else {
         let action = if removed { "removed" } else { "joined" };
-        return Some((Tone::Plain, format!("node {name}: {action}")));
+        return Some((Highlight::Plain, format!("node {name}: {action}")));
     };
     if previous.state() != current.state() {
-        let tone = if current.is_ready() { Tone::Good } else { Tone::Bad };
-        return Some((tone, format!("node {name}: {}", node::state(current.state()))));
+        let highlight = if current.is_ready() { Highlight::Success } else { Highlight::Error };
+        return Some((highlight, format!("node {name}: {}", node::state(current.state()))));
     }
     let availability = node::availability(current.availability());
     (previous.availability() != current.availability())
-        .then(|| (Tone::Plain, format!("node {name}: {availability}")))
+        .then(|| (Highlight::Plain, format!("node {name}: {availability}")))
 }
 
 /// Returns an event if a service was created, removed or scaled, or its update state changed.
@@ -65,20 +65,20 @@ pub fn service_event(previous: Option<&Service>, current: &Service, removed: boo
     let name = current.spec_name();
     let Some(previous) = previous.filter(|_| !removed) else {
         let action = if removed { "removed" } else { "created" };
-        return Some((Tone::Plain, format!("service {name}: {action}")));
+        return Some((Highlight::Plain, format!("service {name}: {action}")));
     };
     if let (Some(old), Some(new)) = (previous.replicas(), current.replicas())
         && old != new
     {
-        return Some((Tone::Plain, format!("service {name}: scaled from {old} to {new}")));
+        return Some((Highlight::Plain, format!("service {name}: scaled from {old} to {new}")));
     }
     if previous.update_state() == current.update_state() {
         return None;
     }
-    let tone = if current.is_update_paused() { Tone::Bad } else { Tone::Plain };
+    let highlight = if current.is_update_paused() { Highlight::Error } else { Highlight::Plain };
     let state = service::update_state(current.update_state());
     let message = current.update_status.as_ref().map_or("", |status| &status.message);
-    Some((tone, format!("service {name}: update {state}: {message}")))
+    Some((highlight, format!("service {name}: update {state}: {message}")))
 }
 
 #[cfg(test)]
@@ -100,9 +100,9 @@ mod tests {
         let failed = task(TaskState::Failed, "non-zero exit (1)");
         assert_eq!(task_event(None, &starting, "w1"), None);
         let event = task_event(Some(&starting), &running, "w1").unwrap();
-        assert_eq!(event, (Tone::Good, "web.2: running on w1".into()));
+        assert_eq!(event, (Highlight::Success, "web.2: running on w1".into()));
         let event = task_event(Some(&running), &failed, "w1").unwrap();
-        assert_eq!(event, (Tone::Bad, "web.2: failed on w1: non-zero exit (1)".into()));
+        assert_eq!(event, (Highlight::Error, "web.2: failed on w1: non-zero exit (1)".into()));
         assert_eq!(task_event(Some(&failed), &failed, "w1"), None);
     }
 }

@@ -11,7 +11,7 @@ use swarm_api::UsageSample;
 use swarm_api::size::format_binary;
 
 use super::state::State;
-use super::table::{Cell, Column, Row, Tone};
+use super::table::{Cell, Column, Highlight, Row};
 
 pub use tasks::{Scope, Selection};
 
@@ -79,6 +79,6 @@ fn percent_cell(used: u64, total: u64) -> Cell {
     let Some(percent) = used.saturating_mul(100).checked_div(total) else {
         return Cell::unknown();
     };
-    let tone = if percent >= HIGH_USAGE_PERCENT { Tone::Bad } else { Tone::Plain };
-    Cell::new(&format!("{percent}%")).sort_key(percent).tone(tone)
+    let highlight = if percent >= HIGH_USAGE_PERCENT { Highlight::Error } else { Highlight::Plain };
+    Cell::new(&format!("{percent}%")).sort_key(percent).highlight(highlight)
 }

@@ -10,7 +10,7 @@ use ratatui::widgets::{Paragraph, Widget, Wrap};
 use swarm_api::{Task, TaskState};
 
 use super::pane::{Pane, Scope};
-use super::table::{GAP, Row, Tone, layout_columns};
+use super::table::{GAP, Highlight, Row, layout_columns};
 use super::view::{Prompt, View, ViewContext};
 
 /// Minimum terminal size in columns and lines.
@@ -61,7 +61,7 @@ impl Screen<'_> {
     fn draw_header(&mut self, area: Rect) {
         let state = self.ctx.state;
         if let Some(warning) = state.stale_warning(self.ctx.now) {
-            let style = self.style(Tone::Bad).add_modifier(Modifier::REVERSED);
+            let style = self.style(Highlight::Error).add_modifier(Modifier::REVERSED);
             self.buffer.set_style(area, style);
             return self.draw_text(area, &warning, style);
         }
@@ -82,42 +82,44 @@ impl Screen<'_> {
     /// Renders the active prompt, the last status message, or the key hints.
     fn draw_footer(&mut self, area: Rect) {
         let view = self.view;
-        let (text, tone) = match (&view.prompt, &view.status) {
-            (Prompt::None, Some(message)) => {
-                (message.text.clone(), if message.is_error { Tone::Bad } else { Tone::Good })
-            }
-            (Prompt::None, None) => (help::keys(view.pane).to_owned(), Tone::Faint),
-            (Prompt::Help, _) => ("press any key to return".to_owned(), Tone::Faint),
+        let (text, highlight) = match (&view.prompt, &view.status) {
+            (Prompt::None, Some(message)) => (
+                message.text.clone(),
+                if message.is_error { Highlight::Error } else { Highlight::Success },
+            ),
+            (Prompt::None, None) => (help::keys(view.pane).to_owned(), Highlight::Muted),
+            (Prompt::Help, _) => ("press any key to return".to_owned(), Highlight::Muted),
             (Prompt::Filter, _) => {
-                (format!("filter: {}_", view.pane_state(view.pane).filter), Tone::Plain)
+                (format!("filter: {}_", view.pane_state(view.pane).filter), Highlight::Plain)
             }
-            (Prompt::Replicas { name, input, .. }, _) => {
-                (format!("scale {name} to: {input}_   Enter to confirm, Esc to cancel"), Tone::Busy)
-            }
-            (Prompt::Confirm(change), _) => {
-                (format!("{} y/n", change.confirmation_prompt()), Tone::Busy)
+            (Prompt::Replicas { name, input, .. }, _) => (
+                format!("scale {name} to: {input}_   Enter to confirm, Esc to cancel"),
+                Highlight::Warning,
+            ),
+            (Prompt::Confirm(operation), _) => {
+                (format!("{} y/n", operation.confirmation_prompt()), Highlight::Warning)
             }
         };
         let text = swarm_api::sanitize::escape_single_line(&text);
-        self.draw_text(area, &text, self.style(tone));
+        self.draw_text(area, &text, self.style(highlight));
     }
 
     /// Renders the title, column headers and visible rows of a pane.
-    fn draw_pane(&mut self, area: Rect, draw_pane: Pane, rows: &[Row]) {
-        let sheet = self.view.pane_state(draw_pane);
-        let selected = sheet.selected_index(rows);
-        self.buffer.set_line(0, area.y, &self.title(draw_pane, selected, rows.len()), area.width);
+    fn draw_pane(&mut self, area: Rect, pane: Pane, rows: &[Row]) {
+        let pane_state = self.view.pane_state(pane);
+        let selected = pane_state.selected_index(rows);
+        self.buffer.set_line(0, area.y, &self.title(pane, selected, rows.len()), area.width);
         if area.height < 2 {
             return;
         }
-        let columns = layout_columns(draw_pane.columns(), area.width);
+        let columns = layout_columns(pane.columns(), area.width);
         let mut x = 0;
         for (index, width) in &columns {
             let modifier =
-                if *index == sheet.column { Modifier::UNDERLINED } else { Modifier::empty() };
+                if *index == pane_state.column { Modifier::UNDERLINED } else { Modifier::empty() };
             let style = Style::new().add_modifier(Modifier::BOLD | modifier);
             let cell = Rect { x, y: area.y + 1, width: *width, height: 1 };
-            self.draw_text(cell, draw_pane.columns()[*index].name, style);
+            self.draw_text(cell, pane.columns()[*index].name, style);
             x += width + GAP;
         }
         let capacity = usize::from(area.height - 2);
@@ -127,17 +129,21 @@ impl Screen<'_> {
         for (y, (index, row)) in (area.y + 2..).zip(visible) {
             let line = Rect { y, height: 1, ..area };
             self.draw_row(line, row, &columns);
-            if index == selected && draw_pane == self.view.pane {
+            if index == selected && pane == self.view.pane {
                 self.buffer.set_style(line, Style::new().add_modifier(Modifier::REVERSED));
             }
         }
     }
 
-    fn draw_row(&mut self, line: Rect, draw_row: &Row, columns: &[(usize, u16)]) {
+    fn draw_row(&mut self, line: Rect, row: &Row, columns: &[(usize, u16)]) {
         let mut x = line.x;
         for (index, width) in columns {
-            let cell = &draw_row.cells[*index];
-            self.draw_text(Rect { x, width: *width, ..line }, &cell.text, self.style(cell.tone));
+            let cell = &row.cells[*index];
+            self.draw_text(
+                Rect { x, width: *width, ..line },
+                &cell.text,
+                self.style(cell.highlight),
+            );
             x += width + GAP;
         }
     }
@@ -185,13 +191,13 @@ impl Screen<'_> {
         }
     }
 
-    fn style(&self, tone: Tone) -> Style {
-        let color = match tone {
-            Tone::Plain => return Style::new(),
-            Tone::Faint => return Style::new().add_modifier(Modifier::DIM),
-            Tone::Good => Color::Green,
-            Tone::Busy => Color::Yellow,
-            Tone::Bad => Color::Red,
+    fn style(&self, highlight: Highlight) -> Style {
+        let color = match highlight {
+            Highlight::Plain => return Style::new(),
+            Highlight::Muted => return Style::new().add_modifier(Modifier::DIM),
+            Highlight::Success => Color::Green,
+            Highlight::Warning => Color::Yellow,
+            Highlight::Error => Color::Red,
         };
         if self.use_color { Style::new().fg(color) } else { Style::new() }
     }

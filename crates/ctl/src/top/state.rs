@@ -64,7 +64,7 @@ pub struct State {
     /// Recent events, newest first.
     pub events: VecDeque<Event>,
     /// Time at which a manager last confirmed the state.
-    confirmed: Option<Instant>,
+    confirmed_at: Option<Instant>,
     last_error: String,
 }
 
@@ -99,18 +99,18 @@ impl State {
                 return;
             }
         }
-        self.confirmed = Some(now.instant);
+        self.confirmed_at = Some(now.instant);
         self.last_error.clear();
     }
 
     fn apply_event(&mut self, event: &WatchEvent, now: SystemTime) {
         let Some(object) = &event.object else { return };
         let removed = event.action() == ChangeAction::Removed;
-        let (tone, text) = match self.apply_object(object, removed) {
+        let (highlight, text) = match self.apply_object(object, removed) {
             Some(message) => message,
             None => return,
         };
-        self.events.push_front(Event { time: now, tone, text });
+        self.events.push_front(Event { time: now, highlight, text });
         self.events.truncate(MAX_EVENTS);
     }
 
@@ -140,7 +140,7 @@ impl State {
     /// Returns a warning if the state may be outdated, or `None` if it was confirmed recently.
     pub fn stale_warning(&self, now: Now) -> Option<String> {
         let age = match self
-            .confirmed
+            .confirmed_at
             .map(|confirmed_at| now.instant.saturating_duration_since(confirmed_at))
         {
             Some(age) if age <= STALE_AFTER => return None,

@@ -11,17 +11,17 @@ pub const GAP: u16 = 1;
 
 /// Semantic style of a text, which determines its color.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tone {
+pub enum Highlight {
     #[default]
     Plain,
     /// Healthy state.
-    Good,
+    Success,
     /// In transition.
-    Busy,
+    Warning,
     /// Failed or unhealthy.
-    Bad,
+    Error,
     /// Finished or unimportant.
-    Faint,
+    Muted,
 }
 
 /// A table cell.
@@ -29,7 +29,7 @@ pub enum Tone {
 pub struct Cell {
     /// Cell text with control characters escaped.
     pub text: String,
-    pub tone: Tone,
+    pub highlight: Highlight,
     /// Numeric sort key that overrides the text.
     sort_key: Option<u64>,
 }
@@ -41,12 +41,12 @@ impl Cell {
 
     /// Returns the placeholder for a missing measurement.
     pub fn unknown() -> Self {
-        Self { tone: Tone::Faint, ..Self::new("–") }
+        Self { highlight: Highlight::Muted, ..Self::new("–") }
     }
 
     #[must_use]
-    pub fn tone(self, tone: Tone) -> Self {
-        Self { tone, ..self }
+    pub fn highlight(self, highlight: Highlight) -> Self {
+        Self { highlight, ..self }
     }
 
     #[must_use]

@@ -133,13 +133,13 @@ impl Watcher {
         let selectors = kinds.map(selector).to_vec();
         let request =
             WatchRequest { selectors, resume_from: self.version, include_previous: false };
-        let opened = async {
+        let open_stream = async {
             let mut stream = client.watch().watch(request).await?.into_inner();
             // The first message arrives immediately and contains the version at which the stream starts.
             let first = stream.message().await?.unwrap_or_default();
             Ok::<_, Status>((stream, first))
         };
-        let (stream, first) = match timeout(REQUEST_TIMEOUT, opened).await {
+        let (stream, first) = match timeout(REQUEST_TIMEOUT, open_stream).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return Err(explain_status(client, status).await),
             Err(_) => return Err(anyhow!("no manager is responding")),

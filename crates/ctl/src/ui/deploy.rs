@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 /// Environment variables required to locate and connect to the cluster.
-const INHERITED: [&str; 10] = [
+const INHERITED_ENV: [&str; 10] = [
     "DOCKER_CERT_PATH",
     "DOCKER_HOST",
     "HOME",
@@ -26,8 +26,7 @@ const INHERITED: [&str; 10] = [
     "XDG_CONFIG_HOME",
 ];
 /// Environment variables that Docker credential helpers require to resolve private images.
-const INHERITED_FOR_REGISTRIES: [&str; 3] =
-    ["DBUS_SESSION_BUS_ADDRESS", "DOCKER_CONFIG", "XDG_RUNTIME_DIR"];
+const REGISTRY_ENV: [&str; 3] = ["DBUS_SESSION_BUS_ADDRESS", "DOCKER_CONFIG", "XDG_RUNTIME_DIR"];
 /// Memory limit of the subprocess.
 const MAX_MEMORY_BYTES: u64 = 1 << 30;
 /// CPU time limit of the subprocess.
@@ -61,7 +60,7 @@ impl Deploy for Subprocess {
 
 async fn run(target: Vec<String>, deployment: &Deployment) -> Result<Output> {
     let mut command = Command::new(std::env::current_exe()?);
-    let inherited = INHERITED.into_iter().chain(INHERITED_FOR_REGISTRIES);
+    let inherited = INHERITED_ENV.into_iter().chain(REGISTRY_ENV);
     command.env_clear().envs(inherited.filter_map(|name| Some((name, std::env::var_os(name)?))));
     command.args(target).args(["stack", "deploy", "--isolated", "--compose-file=-"]);
     // Detach, because the UI displays the progress separately.

@@ -36,9 +36,9 @@ pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Op
         return None;
     }
     let question = question(query).filter(|section| HEADER_BYTES + section.len() == query.len())?;
-    let (labels, rest) = question.split_at(question.len() - 4);
-    let kind = RecordType::from(u16::from_be_bytes([rest[0], rest[1]]));
-    if rest[2..] != CLASS_IN || !matches!(kind, RecordType::A | RecordType::AAAA) {
+    let (labels, type_and_class) = question.split_at(question.len() - 4);
+    let kind = RecordType::from(u16::from_be_bytes([type_and_class[0], type_and_class[1]]));
+    if type_and_class[2..] != CLASS_IN || !matches!(kind, RecordType::A | RecordType::AAAA) {
         return None;
     }
     let addresses = match lookup(zones, &decode_name(labels)?, kind) {
@@ -56,7 +56,7 @@ pub(crate) fn reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Op
     reply[6..8].copy_from_slice(&u16::try_from(addresses.len()).ok()?.to_be_bytes());
     reply.extend_from_slice(question);
     for address in addresses {
-        write_record(&mut reply, &rest[..2], address);
+        write_record(&mut reply, &type_and_class[..2], address);
     }
     (reply.len() <= MAX_REPLY_SIZE).then_some(reply)
 }

@@ -17,8 +17,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(super) fn listen(listener: &UnixListener, process: &Arc<Process>) {
     loop {
         let result = listener.accept().and_then(|(stream, _)| {
-            let (process, copy) = (process.clone(), stream.try_clone()?);
-            let serve = move || serve_connection(stream, &process, copy);
+            let (process, stream_clone) = (process.clone(), stream.try_clone()?);
+            let serve = move || serve_connection(stream, &process, stream_clone);
             thread::Builder::new().name("control".to_owned()).spawn(serve)
         });
         if let Err(error) = result {
@@ -28,8 +28,8 @@ pub(super) fn listen(listener: &UnixListener, process: &Arc<Process>) {
     }
 }
 
-fn serve_connection(mut stream: UnixStream, process: &Arc<Process>, copy: UnixStream) {
-    let id = process.add_connection(copy);
+fn serve_connection(mut stream: UnixStream, process: &Arc<Process>, stream_clone: UnixStream) {
+    let id = process.add_connection(stream_clone);
     let mut serve = || -> io::Result<()> {
         loop {
             let (request, fds) = swarm_supervisor::read::<Request>(&mut stream)?;

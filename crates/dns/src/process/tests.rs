@@ -44,15 +44,15 @@ impl TestServer {
         zone.insert("web", IpAddr::V4(ADDRESS));
         self.call(Request::Zone { network: "n1".into(), version: 7, zone });
         let scope = Scope { networks: vec!["n1".into()], ..Scope::default() };
-        let files: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
+        let fds: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
         self.client
-            .call(&Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(scope) }, &files)
+            .call(&Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(scope) }, &fds)
             .unwrap();
     }
 
-    fn stop(mut self, now: bool) {
+    fn stop(mut self, immediate: bool) {
         // The server may exit before sending the response.
-        let _ = self.client.call(&Request::Stop { now }, &[]);
+        let _ = self.client.call(&Request::Stop { now: immediate }, &[]);
         self.thread.join().unwrap().unwrap();
         assert!(!self.path.exists());
     }
@@ -104,13 +104,13 @@ fn handover_between_processes_drops_no_queries() {
 #[test]
 fn rejects_invalid_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let mut instance = TestServer::start(dir.path(), "1.sock");
+    let mut server = TestServer::start(dir.path(), "1.sock");
     let serve = Request::Serve { task: "t1".into(), spec: WorkerSpec::Resolver(Scope::default()) };
-    let err = instance.client.call(&serve, &[]).unwrap_err().to_string();
+    let err = server.client.call(&serve, &[]).unwrap_err().to_string();
     assert_eq!(err, "expected two file descriptors");
-    let err = instance.client.call(&Request::Sockets { task: "t1".into() }, &[]).unwrap_err();
+    let err = server.client.call(&Request::Sockets { task: "t1".into() }, &[]).unwrap_err();
     assert_eq!(err.to_string(), "task t1 not found");
-    instance.stop(false);
+    server.stop(false);
 }
 
 #[test]
@@ -119,9 +119,9 @@ fn zone_update_requires_matching_base_version() {
     let (server, sockets) = sockets();
     let mut instance = TestServer::start(dir.path(), "1.sock");
     instance.serve(&sockets);
-    let new = [10, 0, 0, 3].into();
+    let new_addr = [10, 0, 0, 3].into();
     let mut change = |base_version| {
-        let names = vec![("web".to_owned(), Some(vec![IpAddr::V4(new)]))];
+        let names = vec![("web".to_owned(), Some(vec![IpAddr::V4(new_addr)]))];
         let change = ZoneChange { names, ..ZoneChange::default() };
         let request = Request::Change {
             network: "n1".into(),
@@ -134,7 +134,7 @@ fn zone_update_requires_matching_base_version() {
     assert_eq!(change(6), Err("zone version mismatch for network n1".to_owned()));
     assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [ADDRESS].into());
     assert_eq!(change(7), Ok(()));
-    assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [new].into());
+    assert_eq!(crate::resolve(server, "web", TIMEOUT).unwrap(), [new_addr].into());
     assert_eq!(instance.call(Request::Status).status.unwrap().networks, [("n1".into(), 8)].into());
     instance.stop(true);
 }
@@ -144,7 +144,7 @@ fn raises_open_file_limit() {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit.min(200), hard_limit).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let instance = TestServer::start(dir.path(), "1.sock");
+    let server = TestServer::start(dir.path(), "1.sock");
     assert_eq!(getrlimit(Resource::RLIMIT_NOFILE).unwrap(), (hard_limit, hard_limit));
-    instance.stop(true);
+    server.stop(true);
 }

@@ -186,15 +186,15 @@ impl Process {
     }
 
     /// Sends a zone to the server, as an incremental update if the server has the base version.
-    pub fn set_zone(&mut self, network: &str, new: &VersionedZone) -> io::Result<()> {
-        let (current, version) = (self.networks.get(network), new.version);
-        let change = new.change.as_ref().filter(|(base_version, _)| current == Some(base_version));
+    pub fn set_zone(&mut self, network: &str, zone: &VersionedZone) -> io::Result<()> {
+        let (current, version) = (self.networks.get(network), zone.version);
+        let change = zone.change.as_ref().filter(|(base_version, _)| current == Some(base_version));
         let network = network.to_owned();
         let request = match change.cloned() {
             Some((base_version, change)) => {
                 Request::Change { network: network.clone(), base_version, version, change }
             }
-            None => Request::Zone { network: network.clone(), version, zone: new.zone.clone() },
+            None => Request::Zone { network: network.clone(), version, zone: zone.zone.clone() },
         };
         self.client.call(&request, &[])?;
         self.networks.insert(network, version);
@@ -223,8 +223,8 @@ impl Process {
     }
 
     /// Stops serving a task. If `now` is set, pending queries are dropped; otherwise another process continues serving them.
-    pub fn stop_worker(&mut self, task: &str, now: bool) -> io::Result<()> {
-        self.client.call(&Request::StopWorker { task: task.to_owned(), now }, &[])?;
+    pub fn stop_worker(&mut self, task: &str, immediate: bool) -> io::Result<()> {
+        self.client.call(&Request::StopWorker { task: task.to_owned(), now: immediate }, &[])?;
         self.tasks.remove(task);
         Ok(())
     }

@@ -28,7 +28,7 @@ pub struct HealthCheck {
     pub without_sockets: Vec<(String, WorkerSpec)>,
 }
 
-pub(super) struct ResolverState {
+pub(super) struct SupervisorState {
     config: DnsProcessConfig,
     process_exited: Arc<Notify>,
     /// Identity of the current server binary. Its process replaces servers running other binaries.
@@ -50,7 +50,7 @@ struct Task {
     is_lost: bool,
 }
 
-impl ResolverState {
+impl SupervisorState {
     /// Restores the tasks from any servers that are already running.
     pub fn open(config: DnsProcessConfig, process_exited: Arc<Notify>) -> io::Result<Self> {
         let binary_id =
@@ -163,12 +163,13 @@ impl ResolverState {
     fn rediscover(&mut self) -> io::Result<()> {
         let previous = std::mem::take(&mut self.processes);
         self.processes = find(&self.config.dir, &self.process_exited)?;
-        for old in &previous {
-            let Some(latest) = self.processes.iter().find(|process| process.path() == old.path())
+        for old_process in &previous {
+            let Some(new_process) =
+                self.processes.iter().find(|process| process.path() == old_process.path())
             else {
                 continue;
             };
-            for id in old.tasks.keys().filter(|id| !latest.tasks.contains_key(*id)) {
+            for id in old_process.tasks.keys().filter(|id| !new_process.tasks.contains_key(*id)) {
                 if let Some(task) = self.tasks.get_mut(id) {
                     (task.sockets, task.is_lost) = (None, true);
                 }

@@ -162,7 +162,7 @@ mod tests {
 
     /// Returns the method and path of every route. axum lists them only in its `Debug` output.
     fn registered_routes() -> Vec<(Method, String)> {
-        let router = format!("{:?}", crate::routes::registered());
+        let router = format!("{:?}", crate::routes::all_routes());
         let paths = Regex::new(r#"(RouteId\(\d+\)): "([^"]+)""#).unwrap();
         let handlers = Regex::new(r"(\w+): (?:BoxedHandler|Route)\b").unwrap();
         let (router, _) = router.split_once("fallback_router").unwrap();

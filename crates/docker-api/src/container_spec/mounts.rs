@@ -72,8 +72,14 @@ fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
 }
 
 fn volume(name: &str, read_only: bool, nocopy: bool) -> MountKind {
-    let none = BTreeMap::new;
-    MountKind::Volume { name: name.to_owned(), read_only, nocopy, labels: none(), options: none() }
+    let empty = BTreeMap::new;
+    MountKind::Volume {
+        name: name.to_owned(),
+        read_only,
+        nocopy,
+        labels: empty(),
+        options: empty(),
+    }
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a slash is a host path; any other source is a
@@ -124,7 +130,7 @@ fn parse_propagation(name: &str) -> Option<Propagation> {
 }
 
 fn parse_mount(fields: Fields) -> Result<Mount> {
-    let mount = mount::mount(fields)?;
+    let mount = mount::parse(fields)?;
     if !mount.target.starts_with('/') {
         let message = "invalid mount config: mount path must be absolute";
         return Err(Error::invalid(message));

@@ -53,24 +53,24 @@ pub(super) fn parse(
         return Ok(Vec::new());
     }
     let is_default = DEFAULT_MODES.contains(&mode.as_str());
-    let first = if is_default { swarm_standalone::network::BRIDGE.to_owned() } else { mode };
-    let is_first = |(name, _): &(String, Endpoint)| {
-        *name == first || (is_default && DEFAULT_MODES.contains(&name.as_str()))
+    let primary = if is_default { swarm_standalone::network::BRIDGE.to_owned() } else { mode };
+    let is_primary = |(name, _): &(String, Endpoint)| {
+        *name == primary || (is_default && DEFAULT_MODES.contains(&name.as_str()))
     };
-    match endpoints.iter().position(is_first) {
+    match endpoints.iter().position(is_primary) {
         Some(index) => {
             let entry = endpoints.remove(index);
-            endpoints.insert(0, (first, entry.1));
+            endpoints.insert(0, (primary, entry.1));
         }
         // Older clients specify the network in both places, or only in `EndpointsConfig`.
         None if is_default && !endpoints.is_empty() => {}
-        None => endpoints.insert(0, (first, Endpoint::default())),
+        None => endpoints.insert(0, (primary, Endpoint::default())),
     }
     // Clients may also set the MAC address in `Config`.
-    if let (Some(mac), Some((_, first))) =
+    if let (Some(mac), Some((_, primary))) =
         (parse_mac(&body.string("MacAddress")?)?, endpoints.first_mut())
     {
-        first.mac = first.mac.or(Some(mac));
+        primary.mac = primary.mac.or(Some(mac));
     }
     Ok(endpoints)
 }
@@ -80,8 +80,8 @@ fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     if text.is_empty() {
         return Ok(None);
     }
-    let digits = text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok());
-    let bytes = digits.collect::<Option<Vec<u8>>>().and_then(|bytes| bytes.try_into().ok());
+    let octets = text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok());
+    let bytes = octets.collect::<Option<Vec<u8>>>().and_then(|bytes| bytes.try_into().ok());
     let is_unicast = |mac: &[u8; 6]| mac[0] & 1 == 0;
     let invalid = || Error::invalid(format!("invalid MAC address: {text}"));
     bytes.filter(is_unicast).map(Some).ok_or_else(invalid)

@@ -18,7 +18,7 @@ pub(super) fn parse(
     spec.groups = host.strings("GroupAdd")?;
     spec.sysctls = host.map("Sysctls")?;
     spec.init = host.flag("Init")?;
-    spec.devices = host.objects("Devices")?.into_iter().map(device).collect::<Result<_>>()?;
+    spec.devices = host.objects("Devices")?.into_iter().map(parse_device).collect::<Result<_>>()?;
     spec.device_rules = host
         .strings("DeviceCgroupRules")?
         .iter()
@@ -34,11 +34,12 @@ pub(super) fn parse(
         return Err(Error::invalid("invalid isolation: only default is supported on Linux"));
     }
     // The Docker CLI sends an empty `MaskedPaths` list for `systempaths=unconfined`.
-    let (masked, read_only) = (host.has("MaskedPaths"), host.strings("ReadonlyPaths")?);
-    if !host.strings("MaskedPaths")?.is_empty() || !read_only.is_empty() {
+    let (has_masked_paths, read_only_paths) =
+        (host.has("MaskedPaths"), host.strings("ReadonlyPaths")?);
+    if !host.strings("MaskedPaths")?.is_empty() || !read_only_paths.is_empty() {
         return Err(Error::unsupported("setting MaskedPaths or ReadonlyPaths"));
     }
-    spec.system_paths |= masked;
+    spec.system_paths |= has_masked_paths;
     Ok(())
 }
 
@@ -99,7 +100,7 @@ fn parse_namespaces(
     }
 }
 
-fn device(mut device: Fields) -> Result<Device> {
+fn parse_device(mut device: Fields) -> Result<Device> {
     let source = device.string("PathOnHost")?;
     let target = device.string("PathInContainer")?;
     let access = device.string("CgroupPermissions")?;

@@ -67,7 +67,7 @@ impl Attachments {
 
     fn from_container(container: &ContainerState, containers: &Containers) -> Self {
         let endpoints = Settings::from_container(container).endpoints.into_iter();
-        let network = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
+        let networks = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
         let volume = |mount: &PlanMount| match mount {
             PlanMount::Bind { volume: Some(name), target, read_only, .. } => {
                 Some((name.clone(), target.to_string_lossy().into_owned(), !read_only))
@@ -76,7 +76,7 @@ impl Attachments {
         };
         Self {
             is_build: container.is_build(),
-            networks: network.map(|network| (network.id, network.name)).collect(),
+            networks: networks.map(|network| (network.id, network.name)).collect(),
             volumes: container.plan().mounts.iter().filter_map(volume).collect(),
         }
     }

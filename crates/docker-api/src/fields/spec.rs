@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn decodes_base64_data() {
-        let read = |json: &str| Fields::parse(json.as_bytes()).unwrap().bytes("Data");
-        assert_eq!(read(r#"{"data":"aGk="}"#).unwrap(), b"hi");
-        assert_eq!(read("{}").unwrap(), b"");
-        let message = read(r#"{"Data":"hi!"}"#).unwrap_err().message;
+        let decode = |json: &str| Fields::parse(json.as_bytes()).unwrap().bytes("Data");
+        assert_eq!(decode(r#"{"data":"aGk="}"#).unwrap(), b"hi");
+        assert_eq!(decode("{}").unwrap(), b"");
+        let message = decode(r#"{"Data":"hi!"}"#).unwrap_err().message;
         assert!(message.starts_with("invalid JSON: Data must be valid base64"), "{message}");
     }
 

@@ -13,7 +13,8 @@ const MAX_PATTERN_LEN: usize = 512;
 const MAX_COMPILED_SIZE: usize = 64 << 10;
 
 /// Characters with a special meaning in a regular expression.
-const SPECIAL: [char; 14] = ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
+const METACHARACTERS: [char; 14] =
+    ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
 /// The compiled values of a filter. A string matches if it equals a value or contains a match.
 #[derive(Debug)]
@@ -41,14 +42,14 @@ impl Filters {
     pub fn patterns(&self, key: &str) -> Result<Patterns<'_>> {
         let values = self.values(key).iter().map(String::as_str);
         let (expressions, literals): (Vec<_>, _) =
-            values.partition(|value| value.contains(SPECIAL));
+            values.partition(|value| value.contains(METACHARACTERS));
         check_limits(key, &expressions)?;
         let compiled = expressions.into_iter().map(|value| Ok((value, compile(key, value)?)));
         Ok(Patterns { literals, expressions: compiled.collect::<Result<_>>()? })
     }
 
     /// Returns the values of `key` for a caller that compiles them itself. Fails with 400 if they exceed the limits.
-    pub fn limited(&self, key: &str) -> Result<&[String]> {
+    pub fn checked_patterns(&self, key: &str) -> Result<&[String]> {
         check_limits(key, self.values(key))?;
         Ok(self.values(key))
     }
@@ -56,14 +57,14 @@ impl Filters {
 
 fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
     let longest = patterns.iter().map(|pattern| pattern.as_ref().len()).max().unwrap_or(0);
-    let problem = if patterns.len() > MAX_PATTERNS {
+    let reason = if patterns.len() > MAX_PATTERNS {
         format!("{} patterns, at most {MAX_PATTERNS} are allowed", patterns.len())
     } else if longest > MAX_PATTERN_LEN {
         format!("a pattern has {longest} bytes, at most {MAX_PATTERN_LEN} are allowed")
     } else {
         return Ok(());
     };
-    Err(Error::invalid(format!("invalid filter '{key}': {problem}")))
+    Err(Error::invalid(format!("invalid filter '{key}': {reason}")))
 }
 
 /// Compiles `pattern` with Unicode disabled. `\w` and `\d` are ASCII classes in Docker too, and case-folding a Unicode
@@ -71,7 +72,7 @@ fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
 fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
     let mut builder = RegexBuilder::new(pattern);
     builder.unicode(false).size_limit(MAX_COMPILED_SIZE).dfa_size_limit(MAX_COMPILED_SIZE);
-    let problem = if needs_unicode(pattern) {
+    let reason = if needs_unicode(pattern) {
         "Unicode classes and the flags u and x are not supported; use a class such as [a-z]"
     } else {
         match builder.build() {
@@ -79,7 +80,7 @@ fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
             compiled => return Ok(compiled.ok()),
         }
     };
-    Err(Error::invalid(format!("invalid filter '{key}={pattern}': {problem}")))
+    Err(Error::invalid(format!("invalid filter '{key}={pattern}': {reason}")))
 }
 
 /// Returns whether the pattern contains `\p`, `\P` or a flag group that re-enables Unicode.
@@ -117,7 +118,7 @@ mod tests {
     #[test]
     fn expensive_patterns_are_rejected() {
         let long = ".".repeat(MAX_PATTERN_LEN + 1);
-        for (values, problem) in [
+        for (values, expected) in [
             (&[r"\pL{150}"][..], "Unicode"),
             (&[r"(?iu)[\x00-\x{10FFFF}]"], "Unicode"),
             (&[r"(?x)( ?iu)\w"], "Unicode"),
@@ -126,7 +127,7 @@ mod tests {
             (&[long.as_str()], "513 bytes"),
         ] {
             let error = matches(values, "web").unwrap_err();
-            assert!(error.status == 400 && error.message.contains(problem), "{error}");
+            assert!(error.status == 400 && error.message.contains(expected), "{error}");
         }
     }
 }

@@ -69,9 +69,9 @@ async fn build(State(api): State<Api>, query: Query, request: Request) -> Result
                 }
             }
         };
-        let (built, ()) = tokio::join!(run_build, stream_output);
-        match built {
-            Ok(built) => report_success(&task_api, &lines, built, is_quiet).await,
+        let (result, ()) = tokio::join!(run_build, stream_output);
+        match result {
+            Ok(image) => report_success(&task_api, &lines, image, is_quiet).await,
             Err(error) => {
                 if let Some(span) =
                     error.lines().filter(|_| error.exit_code().is_some() || is_step_error(&error))
@@ -138,9 +138,10 @@ async fn prune(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
     let builder: &Builder = api.builder();
-    let keep = ["keep-storage", "reserved-space", "max-used-space"];
-    let keep = keep.iter().map(|name| query.get(name)).find(|text| !["", "0"].contains(text));
-    let (removed, freed) = match keep {
+    let keep_params = ["keep-storage", "reserved-space", "max-used-space"];
+    let keep_storage =
+        keep_params.iter().map(|name| query.get(name)).find(|text| !["", "0"].contains(text));
+    let (removed, freed) = match keep_storage {
         Some(text) => {
             let invalid = |_| {
                 Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))

@@ -33,8 +33,8 @@ async fn session(State(api): State<Api>, mut request: Request) -> Result<Respons
     let upgrade = require_upgrade(&mut request)?;
     let headers = request.into_parts().0.headers;
     Ok(upgrade.accept_as(PROTOCOL, move |connection| async move {
-        let open = api.buildkit().serve_session(&headers, connection);
-        api.stopping().run_until_cancelled(open).await;
+        let serve = api.buildkit().serve_session(&headers, connection);
+        api.stopping().run_until_cancelled(serve).await;
     }))
 }
 

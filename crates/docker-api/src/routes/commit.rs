@@ -39,7 +39,7 @@ async fn commit(
     let repository = query.get("repo");
     let event_comment = query.get("comment");
     let (author, comment) = (query.get("author").to_owned(), query.get("comment").to_owned());
-    let new = NewImage {
+    let new_image = NewImage {
         name: (!repository.is_empty()).then(|| join_reference(repository, query.get("tag"))),
         config,
         origin: Origin { author, comment, ..Origin::default() },
@@ -48,7 +48,7 @@ async fn commit(
     };
     // Pause by default to get a consistent filesystem snapshot.
     let pause = query.get("pause").is_empty() || query.flag("pause");
-    let image = api.engine().commit(&container.id, new, pause).await?;
+    let image = api.engine().commit(&container.id, new_image, pause).await?;
     api.emit_container_event(
         &container,
         "commit",

@@ -154,9 +154,9 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
             .any(|key| !filters.values(key).is_empty());
     let mut containers = api.visible_containers();
     let time_filter = TimeFilter::from_filters(&api, &filters)?;
-    let published = PortFilter::parse("publish", filters.limited("publish")?)?;
-    let exposed = PortFilter::parse("expose", filters.limited("expose")?)?;
-    let any_port = published.is_empty() && exposed.is_empty();
+    let published = PortFilter::parse("publish", filters.checked_patterns("publish")?)?;
+    let exposed = PortFilter::parse("expose", filters.checked_patterns("expose")?)?;
+    let no_port_filter = published.is_empty() && exposed.is_empty();
     let net_state = NetworkState::collect(&api, &containers).await;
     let names = filters.patterns("name")?;
     containers.reverse();
@@ -164,15 +164,15 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
         (include_stopped || ACTIVE_STATES.contains(&net_state.state(container)))
             && time_filter.matches(container)
             && matches_filters(container, &filters, &names, &net_state)
-            && (any_port || net_state.has_port(container, &published, &exposed))
+            && (no_port_filter || net_state.has_port(container, &published, &exposed))
     });
     containers.truncate(limit.unwrap_or(usize::MAX));
     let now = unix_nanos(SystemTime::now());
     let measured = if query.flag("size") { &containers[..] } else { &[] };
     let sizes = Sizes::measure(&api, measured).await;
-    Ok(list::response(containers, move |container, text| {
+    Ok(list::response(containers, move |container, buffer| {
         let size = sizes.get(&container);
-        list::write(text, &Summary::new(&api, &container, &net_state, size, now));
+        list::write(buffer, &Summary::new(&api, &container, &net_state, size, now));
     }))
 }
 
@@ -207,9 +207,9 @@ fn matches_filters(
     names: &Patterns<'_>,
     net_state: &NetworkState,
 ) -> bool {
-    let any = |key: &str, test: &dyn Fn(&str) -> bool| {
+    let any = |key: &str, predicate: &dyn Fn(&str) -> bool| {
         let values = filters.values(key);
-        values.is_empty() || values.iter().any(|value| test(value))
+        values.is_empty() || values.iter().any(|value| predicate(value))
     };
     let code = match &container.phase {
         Phase::Exited(status) => Some(status.code.to_string()),
@@ -252,9 +252,9 @@ async fn inspect(
     let container = find(&api, &id)?;
     let image = api.engine().images().get(&container.image_id).await.ok();
     let containers = std::slice::from_ref(&container);
-    let attached = NetworkState::collect(&api, containers).await;
+    let net_state = NetworkState::collect(&api, containers).await;
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
-    let mut response = inspect::inspect_response(&container, image.as_ref(), &attached);
+    let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
     if !api.can_see_details(&container) {
         redact::container(&mut response);
     }

@@ -23,8 +23,8 @@ async fn inspect(
     Path(path): Path<String>,
     headers: HeaderMap,
 ) -> Result<Json<Value>> {
-    let missing = || Error::not_found("page not found");
-    let reference = path.strip_suffix("/json").ok_or_else(missing)?.to_owned();
+    let not_found = || Error::not_found("page not found");
+    let reference = path.strip_suffix("/json").ok_or_else(not_found)?.to_owned();
     let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();

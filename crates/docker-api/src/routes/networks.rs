@@ -106,26 +106,26 @@ async fn used_networks(api: &Api) -> Result<HashSet<String>> {
 
 /// Looks up a network by name or ID. Local networks take precedence over swarm-scoped networks.
 async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
-    let missing = || Error::not_found(format!("network {reference} not found"));
+    let not_found = || Error::not_found(format!("network {reference} not found"));
     if matches!(scope, "" | "local")
         && let Some(network) = local::find(api, reference)
     {
         return Ok(network);
     }
     if !matches!(scope, "" | "swarm") {
-        return Err(missing());
+        return Err(not_found());
     }
     let request = GetNetworkRequest { network: reference.to_owned() };
     match call!(api.client(), get_network, request) {
-        Ok(response) => response.network.ok_or_else(missing),
+        Ok(response) => response.network.ok_or_else(not_found),
         Err(CallError::NotManager(_)) => {
             let assigned = (api.system_info().assignments)().networks.into_iter();
             let matches = |network: &Network| {
                 network.name() == reference || network.id.starts_with(reference)
             };
-            assigned.filter(matches).max_by_key(|n| n.name() == reference).ok_or_else(missing)
+            assigned.filter(matches).max_by_key(|n| n.name() == reference).ok_or_else(not_found)
         }
-        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Err(missing()),
+        Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Err(not_found()),
         Err(error) => Err(error.into()),
     }
 }
@@ -181,7 +181,7 @@ fn members(api: &Api, network: &Network, tasks: &[Task]) -> Value {
 async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result<Value> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
-    let examined = if network.vni == 0 {
+    let diagnoses = if network.vni == 0 {
         Vec::new()
     } else {
         let request =
@@ -189,7 +189,7 @@ async fn inspect_verbose(api: &Api, network: &Network, nodes: &[Node]) -> Result
         let response = api.client().diagnostics().diagnose_networks(request).await;
         response?.into_inner().diagnoses
     };
-    let members = Members { nodes, services: &services, tasks: &tasks, diagnoses: &examined };
+    let members = Members { nodes, services: &services, tasks: &tasks, diagnoses: &diagnoses };
     Ok(verbose(network, &members))
 }
 

@@ -42,8 +42,8 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     if api.is_restricted() {
         response.tasks.iter_mut().for_each(redact_task);
     }
-    Ok(list::response(response.tasks, move |task, text| {
-        list::write(text, &to_json(&task, &networks))
+    Ok(list::response(response.tasks, move |task, buffer| {
+        list::write(buffer, &to_json(&task, &networks))
     }))
 }
 

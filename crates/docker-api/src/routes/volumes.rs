@@ -56,8 +56,8 @@ async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Value>> {
     let volume = list_volumes(&api).await?.into_iter().find(|volume| volume.name == name);
-    let missing = || Error::not_found(format!("volume {name} not found"));
-    Ok(Json(to_json(&volume.ok_or_else(missing)?)))
+    let not_found = || Error::not_found(format!("volume {name} not found"));
+    Ok(Json(to_json(&volume.ok_or_else(not_found)?)))
 }
 
 fn parse_request(mut body: Fields) -> Result<CreateVolumeRequest> {

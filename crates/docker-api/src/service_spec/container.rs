@@ -14,14 +14,14 @@ use crate::fields::Fields;
 
 use super::{extensions, mount};
 
-pub(super) fn container(mut spec: Fields) -> Result<ContainerSpec> {
+pub(super) fn parse(mut spec: Fields) -> Result<ContainerSpec> {
     let isolation = spec.string("Isolation")?;
     if !matches!(isolation.as_str(), "" | "default") {
         return Err(Error::invalid(format!(
             "invalid isolation \"{isolation}\": only default is supported on Linux"
         )));
     }
-    let init = spec.has("Init");
+    let has_init = spec.has("Init");
     Ok(ContainerSpec {
         image: spec.string("Image")?,
         labels: spec.map("Labels")?,
@@ -32,29 +32,29 @@ pub(super) fn container(mut spec: Fields) -> Result<ContainerSpec> {
         dir: spec.string("Dir")?,
         user: spec.string("User")?,
         groups: spec.strings("Groups")?,
-        privileges: spec.optional_object("Privileges")?.map(privileges).transpose()?,
-        init: init.then(|| spec.flag("Init")).transpose()?,
+        privileges: spec.optional_object("Privileges")?.map(parse_privileges).transpose()?,
+        init: has_init.then(|| spec.flag("Init")).transpose()?,
         stop_signal: spec.string("StopSignal")?,
         tty: spec.flag("TTY")?,
         open_stdin: spec.flag("OpenStdin")?,
         read_only: spec.flag("ReadOnly")?,
-        mounts: parse_list(&mut spec, "Mounts", mount::mount)?,
+        mounts: parse_list(&mut spec, "Mounts", mount::parse)?,
         stop_grace_period: spec.duration("StopGracePeriod")?.map(to_proto),
-        healthcheck: spec.optional_object("Healthcheck")?.map(health).transpose()?,
+        healthcheck: spec.optional_object("Healthcheck")?.map(parse_healthcheck).transpose()?,
         hosts: spec.strings("Hosts")?,
-        dns: spec.optional_object("DNSConfig")?.map(dns).transpose()?,
-        secrets: parse_list(&mut spec, "Secrets", secret)?,
-        configs: parse_list(&mut spec, "Configs", config)?,
+        dns: spec.optional_object("DNSConfig")?.map(parse_dns).transpose()?,
+        secrets: parse_list(&mut spec, "Secrets", parse_secret)?,
+        configs: parse_list(&mut spec, "Configs", parse_config)?,
         sysctls: spec.map("Sysctls")?,
         cap_add: spec.strings("CapabilityAdd")?,
         cap_drop: spec.strings("CapabilityDrop")?,
-        ulimits: parse_list(&mut spec, "Ulimits", ulimit)?,
+        ulimits: parse_list(&mut spec, "Ulimits", parse_ulimit)?,
         oom_score_adj: spec.number("OomScoreAdj")?.unwrap_or(0),
-        userns: extensions::userns(&mut spec)?.into(),
-        docker_socket: extensions::docker_socket(&mut spec)?.into(),
+        userns: extensions::parse_userns(&mut spec)?.into(),
+        docker_socket: extensions::parse_docker_socket(&mut spec)?.into(),
         host_access: spec
             .optional_object("HostAccess")?
-            .map(extensions::host_access)
+            .map(extensions::parse_host_access)
             .transpose()?,
     })
 }
@@ -67,20 +67,20 @@ fn parse_list<T>(
     parent.objects(key)?.into_iter().map(parse).collect()
 }
 
-fn privileges(mut spec: Fields) -> Result<Privileges> {
+fn parse_privileges(mut spec: Fields) -> Result<Privileges> {
     spec.reject_if_set("CredentialSpec")?;
     let mut selinux = spec.object("SELinuxContext")?;
     let selinux_disabled = selinux.flag("Disable")?;
     ["User", "Role", "Type", "Level"].iter().try_for_each(|key| selinux.reject_if_set(key))?;
     Ok(Privileges {
         no_new_privileges: spec.flag("NoNewPrivileges")?,
-        seccomp: spec.optional_object("Seccomp")?.map(seccomp).transpose()?,
-        apparmor: spec.optional_object("AppArmor")?.map(app_armor).transpose()?,
+        seccomp: spec.optional_object("Seccomp")?.map(parse_seccomp).transpose()?,
+        apparmor: spec.optional_object("AppArmor")?.map(parse_apparmor).transpose()?,
         selinux_disabled,
     })
 }
 
-fn seccomp(mut options: Fields) -> Result<SeccompOptions> {
+fn parse_seccomp(mut options: Fields) -> Result<SeccompOptions> {
     let modes = [
         ("default", SeccompMode::Default),
         ("unconfined", SeccompMode::Unconfined),
@@ -97,7 +97,7 @@ fn seccomp(mut options: Fields) -> Result<SeccompOptions> {
     Ok(SeccompOptions { mode, profile })
 }
 
-fn app_armor(mut options: Fields) -> Result<AppArmorOptions> {
+fn parse_apparmor(mut options: Fields) -> Result<AppArmorOptions> {
     // `profile` is an extension that selects a profile installed on the nodes.
     let modes = [
         ("default", AppArmorMode::Default),
@@ -109,13 +109,14 @@ fn app_armor(mut options: Fields) -> Result<AppArmorOptions> {
 }
 
 /// Parses a health check. As in Docker, a zero duration means unset.
-fn health(mut config: Fields) -> Result<HealthConfig> {
-    let mut time = |key: &str| {
-        let time = config.duration(key)?.filter(|time| !time.is_zero());
-        Ok::<_, Error>(time.map(to_proto))
+fn parse_healthcheck(mut config: Fields) -> Result<HealthConfig> {
+    let mut parse_duration = |key: &str| {
+        let duration = config.duration(key)?.filter(|duration| !duration.is_zero());
+        Ok::<_, Error>(duration.map(to_proto))
     };
-    let (interval, timeout) = (time("Interval")?, time("Timeout")?);
-    let (start_period, start_interval) = (time("StartPeriod")?, time("StartInterval")?);
+    let (interval, timeout) = (parse_duration("Interval")?, parse_duration("Timeout")?);
+    let (start_period, start_interval) =
+        (parse_duration("StartPeriod")?, parse_duration("StartInterval")?);
     Ok(HealthConfig {
         test: config.strings("Test")?,
         interval,
@@ -126,7 +127,7 @@ fn health(mut config: Fields) -> Result<HealthConfig> {
     })
 }
 
-fn dns(mut config: Fields) -> Result<DnsConfig> {
+fn parse_dns(mut config: Fields) -> Result<DnsConfig> {
     Ok(DnsConfig {
         nameservers: config.strings("Nameservers")?,
         search: config.strings("Search")?,
@@ -134,15 +135,15 @@ fn dns(mut config: Fields) -> Result<DnsConfig> {
     })
 }
 
-fn secret(mut reference: Fields) -> Result<SecretReference> {
+fn parse_secret(mut reference: Fields) -> Result<SecretReference> {
     Ok(SecretReference {
         secret_id: reference.string("SecretID")?,
         secret_name: reference.string("SecretName")?,
-        file: reference.optional_object("File")?.map(file).transpose()?,
+        file: reference.optional_object("File")?.map(parse_file_target).transpose()?,
     })
 }
 
-fn config(mut reference: Fields) -> Result<ConfigReference> {
+fn parse_config(mut reference: Fields) -> Result<ConfigReference> {
     // Runtime targets are used for credential specs, which are Windows-only.
     if reference.has("Runtime") {
         return Err(Error::unsupported(&reference.field_path("Runtime")));
@@ -150,11 +151,11 @@ fn config(mut reference: Fields) -> Result<ConfigReference> {
     Ok(ConfigReference {
         config_id: reference.string("ConfigID")?,
         config_name: reference.string("ConfigName")?,
-        file: reference.optional_object("File")?.map(file).transpose()?,
+        file: reference.optional_object("File")?.map(parse_file_target).transpose()?,
     })
 }
 
-fn file(mut target: Fields) -> Result<FileTarget> {
+fn parse_file_target(mut target: Fields) -> Result<FileTarget> {
     Ok(FileTarget {
         name: target.string("Name")?,
         uid: target.string("UID")?,
@@ -163,7 +164,7 @@ fn file(mut target: Fields) -> Result<FileTarget> {
     })
 }
 
-fn ulimit(mut limit: Fields) -> Result<Ulimit> {
+fn parse_ulimit(mut limit: Fields) -> Result<Ulimit> {
     Ok(Ulimit {
         name: limit.string("Name")?,
         soft: limit.number("Soft")?.unwrap_or(0),

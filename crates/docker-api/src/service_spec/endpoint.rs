@@ -7,19 +7,19 @@ use crate::fields::Fields;
 
 use super::extensions;
 
-pub(super) fn endpoint(mut spec: Fields) -> Result<EndpointSpec> {
+pub(super) fn parse(mut spec: Fields) -> Result<EndpointSpec> {
     let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)];
-    let ports = spec.objects("Ports")?.into_iter().map(port).collect::<Result<_>>()?;
+    let ports = spec.objects("Ports")?.into_iter().map(parse_port).collect::<Result<_>>()?;
     let mut endpoint = EndpointSpec {
         mode: spec.one_of("Mode", &modes)?.into(),
         ports,
         ..EndpointSpec::default()
     };
-    extensions::endpoint(&mut spec, &mut endpoint)?;
+    extensions::parse_endpoint(&mut spec, &mut endpoint)?;
     Ok(endpoint)
 }
 
-fn port(mut config: Fields) -> Result<PortConfig> {
+fn parse_port(mut config: Fields) -> Result<PortConfig> {
     let protocols = [("tcp", Protocol::Tcp), ("udp", Protocol::Udp), ("sctp", Protocol::Sctp)];
     // `local` is an extension that publishes the port only on nodes that run a task.
     let modes = [

@@ -13,15 +13,15 @@ use crate::fields::Fields;
 
 /// Parses the service-level extension fields of `spec`.
 pub(super) fn parse(spec: &mut Fields, service: &mut ServiceSpec) -> Result<()> {
-    service.schedule = spec.optional_object("Schedule")?.map(schedule).transpose()?;
-    service.autoscale = spec.optional_object("Autoscale")?.map(autoscale).transpose()?;
+    service.schedule = spec.optional_object("Schedule")?.map(parse_schedule).transpose()?;
+    service.autoscale = spec.optional_object("Autoscale")?.map(parse_autoscale).transpose()?;
     service.depends_on =
-        spec.objects("DependsOn")?.into_iter().map(dependency).collect::<Result<_>>()?;
+        spec.objects("DependsOn")?.into_iter().map(parse_dependency).collect::<Result<_>>()?;
     service.priority = spec.number("Priority")?.unwrap_or(0);
     Ok(())
 }
 
-fn schedule(mut schedule: Fields) -> Result<Schedule> {
+fn parse_schedule(mut schedule: Fields) -> Result<Schedule> {
     let concurrencies = [
         ("forbid", Concurrency::Forbid),
         ("allow", Concurrency::Allow),
@@ -35,7 +35,7 @@ fn schedule(mut schedule: Fields) -> Result<Schedule> {
     })
 }
 
-fn autoscale(mut autoscale: Fields) -> Result<Autoscale> {
+fn parse_autoscale(mut autoscale: Fields) -> Result<Autoscale> {
     Ok(Autoscale {
         min: autoscale.number("Min")?.unwrap_or(0),
         max: autoscale.number("Max")?.unwrap_or(0),
@@ -44,7 +44,7 @@ fn autoscale(mut autoscale: Fields) -> Result<Autoscale> {
     })
 }
 
-fn dependency(mut dependency: Fields) -> Result<Dependency> {
+fn parse_dependency(mut dependency: Fields) -> Result<Dependency> {
     let conditions = [
         ("service_started", DependencyCondition::ServiceStarted),
         ("service_healthy", DependencyCondition::ServiceHealthy),
@@ -57,7 +57,7 @@ fn dependency(mut dependency: Fields) -> Result<Dependency> {
 }
 
 /// Parses the load balancing and idle timeout extensions of an endpoint spec.
-pub(super) fn endpoint(spec: &mut Fields, endpoint: &mut EndpointSpec) -> Result<()> {
+pub(super) fn parse_endpoint(spec: &mut Fields, endpoint: &mut EndpointSpec) -> Result<()> {
     let policies = [
         ("round-robin", LbPolicy::RoundRobin),
         ("random", LbPolicy::Random),
@@ -69,7 +69,7 @@ pub(super) fn endpoint(spec: &mut Fields, endpoint: &mut EndpointSpec) -> Result
 }
 
 /// Parses the user namespace mode.
-pub(super) fn userns(spec: &mut Fields) -> Result<Userns> {
+pub(super) fn parse_userns(spec: &mut Fields) -> Result<Userns> {
     match spec.string("UsernsMode")?.as_str() {
         "" => Ok(Userns::Default),
         value => userns::parse(value).map_err(|error| Error::invalid(error.to_string())),
@@ -77,7 +77,7 @@ pub(super) fn userns(spec: &mut Fields) -> Result<Userns> {
 }
 
 /// Parses the access mode for a mounted Docker API socket.
-pub(super) fn docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
+pub(super) fn parse_docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
     match spec.string("DockerSocket")?.as_str() {
         "" => Ok(DockerSocket::Default),
         value => docker_socket::parse(value).map_err(|error| Error::invalid(error.to_string())),
@@ -85,7 +85,7 @@ pub(super) fn docker_socket(spec: &mut Fields) -> Result<DockerSocket> {
 }
 
 /// Parses the container's host access settings.
-pub(super) fn host_access(mut access: Fields) -> Result<HostAccess> {
+pub(super) fn parse_host_access(mut access: Fields) -> Result<HostAccess> {
     let devices = access.strings("Devices")?;
     let device =
         |text: &String| host_access::parse_device(text).map_err(|e| Error::invalid(e.to_string()));

@@ -6,7 +6,7 @@ use swarm_api::mount::Type;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
-pub fn mount(mut spec: Fields) -> Result<Mount> {
+pub fn parse(mut spec: Fields) -> Result<Mount> {
     let kind = spec.string("Type")?;
     let r#type = match kind.as_str() {
         "bind" => Type::Bind,
@@ -27,15 +27,15 @@ pub fn mount(mut spec: Fields) -> Result<Mount> {
     // Consistency applies only to VM-based hosts. Docker on Linux ignores it too.
     let consistencies = ["", "default", "consistent", "cached", "delegated"].map(|name| (name, ()));
     spec.one_of("Consistency", &consistencies)?;
-    bind(&mut spec.object("BindOptions")?, &mut mount)?;
-    volume(&mut spec.object("VolumeOptions")?, &mut mount)?;
-    tmpfs(&mut spec.object("TmpfsOptions")?, &mut mount)?;
+    parse_bind_options(&mut spec.object("BindOptions")?, &mut mount)?;
+    parse_volume_options(&mut spec.object("VolumeOptions")?, &mut mount)?;
+    parse_tmpfs_options(&mut spec.object("TmpfsOptions")?, &mut mount)?;
     spec.reject_if_set("ImageOptions")?;
     spec.reject_if_set("ClusterOptions")?;
     Ok(mount)
 }
 
-fn bind(options: &mut Fields, mount: &mut Mount) -> Result<()> {
+fn parse_bind_options(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.bind_propagation = options.string("Propagation")?;
     mount.bind_nonrecursive = options.flag("NonRecursive")?;
     options.reject_if_set("CreateMountpoint")?;
@@ -43,7 +43,7 @@ fn bind(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     options.reject_if_set("ReadOnlyForceRecursive")
 }
 
-fn volume(options: &mut Fields, mount: &mut Mount) -> Result<()> {
+fn parse_volume_options(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.volume_nocopy = options.flag("NoCopy")?;
     mount.volume_labels = options.map("Labels")?;
     options.reject_if_set("Subpath")?;
@@ -53,7 +53,7 @@ fn volume(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     Ok(())
 }
 
-fn tmpfs(options: &mut Fields, mount: &mut Mount) -> Result<()> {
+fn parse_tmpfs_options(options: &mut Fields, mount: &mut Mount) -> Result<()> {
     mount.tmpfs_size_bytes = options.number("SizeBytes")?.unwrap_or(0);
     mount.tmpfs_mode = options.number("Mode")?.unwrap_or(0);
     // Each option is a key-value pair or a single flag.

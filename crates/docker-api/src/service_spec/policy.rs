@@ -6,7 +6,7 @@ use swarm_api::{FailureAction, RestartCondition, RestartPolicy, UpdateConfig, Up
 use crate::error::Result;
 use crate::fields::Fields;
 
-pub(super) fn restart(mut policy: Fields) -> Result<RestartPolicy> {
+pub(super) fn parse_restart(mut policy: Fields) -> Result<RestartPolicy> {
     let conditions = [
         ("any", RestartCondition::Any),
         ("on-failure", RestartCondition::OnFailure),
@@ -20,7 +20,7 @@ pub(super) fn restart(mut policy: Fields) -> Result<RestartPolicy> {
     })
 }
 
-pub(super) fn update(mut config: Fields) -> Result<UpdateConfig> {
+pub(super) fn parse_update(mut config: Fields) -> Result<UpdateConfig> {
     let actions = [
         ("pause", FailureAction::FailurePause),
         ("continue", FailureAction::FailureContinue),
@@ -28,7 +28,7 @@ pub(super) fn update(mut config: Fields) -> Result<UpdateConfig> {
     ];
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
     #[expect(clippy::cast_possible_truncation, reason = "f32 precision is sufficient for a ratio")]
-    let max_failure_ratio = config.decimal("MaxFailureRatio")? as f32;
+    let max_failure_ratio = config.float("MaxFailureRatio")? as f32;
     Ok(UpdateConfig {
         parallelism: config.number("Parallelism")?.unwrap_or(0),
         delay: config.duration("Delay")?.map(to_proto),

@@ -59,31 +59,31 @@ pub fn peers(network: &Network, nodes: &[Node]) -> Value {
 
 /// Returns the probe results for the paths between nodes.
 fn paths(network: &Network, members: &Members<'_>) -> Value {
-    let host = |id: &str| {
+    let hostname = |id: &str| {
         let node = members.nodes.iter().find(|n| n.id == id);
         node.map_or_else(|| id.to_owned(), |n| n.hostname().to_owned())
     };
     let mut entries = Vec::new();
     for diagnosis in members.diagnoses.iter().filter(|e| e.network_id == network.id) {
-        let from = ObjectBuilder::default().set("From", host(&diagnosis.node_id));
+        let from = ObjectBuilder::default().set("From", hostname(&diagnosis.node_id));
         let Some(probe_result) = &diagnosis.probe_result else {
             entries.push(from.set("Error", diagnosis.error.as_str()).build());
             continue;
         };
         for path in &probe_result.paths {
-            let arrived = path.rtt.is_some();
-            let mut doc = ObjectBuilder::default()
-                .set("From", host(&diagnosis.node_id))
-                .set("To", host(&path.node_id))
+            let is_reachable = path.rtt.is_some();
+            let mut builder = ObjectBuilder::default()
+                .set("From", hostname(&diagnosis.node_id))
+                .set("To", hostname(&path.node_id))
                 .set("ProbedAt", rfc3339(probe_result.probed_at.as_ref()))
-                .set("Reachable", arrived)
+                .set("Reachable", is_reachable)
                 .set("PlaintextDetected", probe_result.plaintext_packets > 0)
                 .set("SpoofedFrameAccepted", path.accepts_spoofed)
                 .set("PathMTU", path.path_mtu);
             if let Some(tunnel) = &path.tunnel {
-                doc = doc.set("Tunnel", self::tunnel(tunnel));
+                builder = builder.set("Tunnel", self::tunnel(tunnel));
             }
-            entries.push(doc.build());
+            entries.push(builder.build());
         }
     }
     entries.into()
@@ -110,12 +110,13 @@ fn mtu(network: &Network, nodes: &[Node]) -> Value {
         let mtu = node.description.as_ref()?.data_path_mtu;
         (mtu > 0).then(|| (mtu, node.hostname()))
     });
-    let doc = ObjectBuilder::default().opt("Requested", requested.map_or("", String::as_str));
-    let Some((underlay, host)) = underlays.min() else { return doc.build() };
+    let builder = ObjectBuilder::default().opt("Requested", requested.map_or("", String::as_str));
+    let Some((underlay, host)) = underlays.min() else { return builder.build() };
     let (encapsulation, overhead) = network.spec.clone().unwrap_or_default().encapsulation();
     let max_mtu = underlay.saturating_sub(overhead);
     let container = requested.and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
-    doc.set("Underlay", underlay)
+    builder
+        .set("Underlay", underlay)
         .set("LimitingNode", host)
         .set("Overhead", overhead)
         .set("Container", container)

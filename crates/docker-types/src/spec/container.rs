@@ -174,8 +174,8 @@ fn volume(m: &Mount) -> Option<Value> {
     let options = ObjectBuilder::default()
         .opt("NoCopy", m.volume_nocopy)
         .opt("Labels", map(&m.volume_labels));
-    let is_plain = driver == json!({}) && !m.volume_nocopy && m.volume_labels.is_empty();
-    (!is_plain).then(|| options.set("DriverConfig", driver).build())
+    let is_default = driver == json!({}) && !m.volume_nocopy && m.volume_labels.is_empty();
+    (!is_default).then(|| options.set("DriverConfig", driver).build())
 }
 
 /// Converts tmpfs options to `[key, value]` or `[key]` arrays.

@@ -111,11 +111,11 @@ impl CdiSpec {
         self.devices.iter().map(|device| format!("{}={}", self.kind, device.name))
     }
 
-    pub fn common(&self) -> &ContainerEdits {
+    pub fn common_edits(&self) -> &ContainerEdits {
         &self.container_edits
     }
 
-    pub fn device(&self, index: usize) -> &ContainerEdits {
+    pub fn device_edits(&self, index: usize) -> &ContainerEdits {
         &self.devices[index].container_edits
     }
 }
@@ -139,7 +139,7 @@ impl Edits {
         self.env.extend(edits.env.iter().cloned());
         self.groups.extend(edits.additional_gids.iter().filter(|gid| **gid > 0));
         for node in &edits.device_nodes {
-            self.devices.push(node.device()?);
+            self.devices.push(node.to_device()?);
         }
         for mount in &edits.mounts {
             self.mounts.push(mount.to_plan_mount()?);
@@ -169,7 +169,7 @@ impl Edits {
 }
 
 impl DeviceNode {
-    fn device(&self) -> Result<Device, String> {
+    fn to_device(&self) -> Result<Device, String> {
         let path = self.path.display();
         if !self.path.starts_with("/dev") {
             return Err(format!("device {path} must be under /dev"));
@@ -252,7 +252,7 @@ mod tests {
             "cdiVersion": "1.0.0", "kind": "v.com/c", "containerEdits": input,
         }))?;
         let mut edits = Edits::default();
-        edits.add(file.common()).map(|()| edits)
+        edits.add(file.common_edits()).map(|()| edits)
     }
 
     #[test]
@@ -270,10 +270,10 @@ mod tests {
         assert_eq!((actual.devices[0].access.as_str(), actual.groups), ("rwm", vec![44]));
         assert_eq!((actual.devices[1].file.major, &*actual.devices[1].access), (Some(9), "r"));
         let flags = libc::MOUNT_ATTR_NOSUID;
-        let PlanMount::Bind { read_only: true, flags: set, .. } = &actual.mounts[0] else {
+        let PlanMount::Bind { read_only: true, flags: actual_flags, .. } = &actual.mounts[0] else {
             panic!("{:?}", actual.mounts)
         };
-        assert_eq!(*set, flags);
+        assert_eq!(*actual_flags, flags);
         assert_eq!(serde_json::to_value(&actual.hooks[0].1).unwrap()["args"], json!(["h", "x"]));
     }
 

@@ -89,14 +89,14 @@ fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
         load_field(MINOR, 8),
     ];
     for rule in allowed {
-        insns.extend(allow(rule));
+        insns.extend(assemble_rule(rule));
     }
     insns.extend([op_imm(SET, RESULT, 0), op_imm(EXIT, 0, 0)]);
     insns
 }
 
 /// Assembles a block that allows the access if `rule` matches, and falls through otherwise.
-fn allow(rule: &Rule) -> Vec<Instruction> {
+fn assemble_rule(rule: &Rule) -> Vec<Instruction> {
     let kind = if rule.kind == 'b' { 1 } else { 2 };
     let bit = |letter| match letter {
         'm' => 1,

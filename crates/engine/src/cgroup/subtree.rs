@@ -83,10 +83,10 @@ fn move_to_leaf(group: &Path, current: &Path) -> Result<(), SubtreeError> {
     let leaf = group.join(DAEMON_LEAF);
     for _ in 0..MAX_MOVE_ATTEMPTS {
         let processes = read_fields(&procs).map_err(io_error(group))?;
-        let Some(first) = processes.first() else { return Ok(()) };
+        let Some(first_pid) = processes.first() else { return Ok(()) };
         // PID 0 denotes a process outside the current PID namespace.
         if group != current || processes.iter().any(|process| process == "0") {
-            return Err(occupied(group, first));
+            return Err(occupied(group, first_pid));
         }
         match fs::create_dir(&leaf) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {

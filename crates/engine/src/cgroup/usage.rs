@@ -106,11 +106,11 @@ impl CgroupDirs {
     /// Returns the value of the first key in `names` that exists in the file `table`.
     fn entry(&self, table: &str, names: &[&str]) -> Option<u64> {
         let table = self.read(table)?;
-        let line = |name: &&str| {
+        let find_value = |name: &&str| {
             let number = |line: &str| line.strip_prefix(*name)?.strip_prefix(' ')?.parse().ok();
             table.lines().find_map(number)
         };
-        names.iter().find_map(line)
+        names.iter().find_map(find_value)
     }
 
     fn basic_usage(&self) -> BasicUsage {
@@ -147,11 +147,11 @@ impl CgroupDirs {
 }
 
 fn parse_table(text: &str) -> BTreeMap<String, u64> {
-    let line = |line: &str| {
-        let (name, number) = line.split_once(' ')?;
+    let parse_line = |parse_line: &str| {
+        let (name, number) = parse_line.split_once(' ')?;
         Some((name.to_owned(), number.trim().parse().ok()?))
     };
-    text.lines().filter_map(line).collect()
+    text.lines().filter_map(parse_line).collect()
 }
 
 /// Parses a cgroup v2 `io.stat` line: `8:0 rbytes=1 wbytes=2 …`.

@@ -57,9 +57,9 @@ impl<W: Write> LayerWriter<W> {
         if meta.is_file() {
             self.add_file(name, &inode.open()?)
         } else if meta.is_dir() {
-            let attributes = attributes(&inode.open()?)?;
-            let is_opaque = attributes.iter().any(|(name, _)| name == OPAQUE_XATTR);
-            self.add_attributes(attributes, name)?;
+            let xattrs = read_xattrs(&inode.open()?)?;
+            let is_opaque = xattrs.iter().any(|(name, _)| name == OPAQUE_XATTR);
+            self.add_xattrs(xattrs, name)?;
             self.tar.append_data(&mut self.header(meta), name, io::empty())?;
             if is_opaque { self.add_marker(&name.join(OPAQUE_WHITEOUT)) } else { Ok(()) }
         } else if meta.is_symlink() {
@@ -90,7 +90,7 @@ impl<W: Write> LayerWriter<W> {
                 return self.tar.append_link(&mut header, name, &*first);
             }
         }
-        self.add_attributes(attributes(file)?, name)?;
+        self.add_xattrs(read_xattrs(file)?, name)?;
         header.set_size(meta.len());
         // Truncate or pad to the size in the header in case the file is being modified.
         let content = file.take(meta.len()).chain(io::repeat(0)).take(meta.len());
@@ -109,7 +109,7 @@ impl<W: Write> LayerWriter<W> {
     }
 
     /// Writes the extended attributes that images support as PAX records for the next entry.
-    fn add_attributes(&mut self, xattrs: Vec<(String, Vec<u8>)>, path: &Path) -> io::Result<()> {
+    fn add_xattrs(&mut self, xattrs: Vec<(String, Vec<u8>)>, path: &Path) -> io::Result<()> {
         if let Some((name, _)) =
             xattrs.iter().find(|(name, _)| REFERENCE_XATTRS.contains(&name.as_str()))
         {
@@ -148,13 +148,13 @@ impl<W: Write> LayerWriter<W> {
 
     /// Maps a host UID or GID to the container's ID.
     fn container_id(&self, id: u32) -> u32 {
-        let Some(first) = self.userns_base else { return id };
-        id.checked_sub(first).filter(|id| *id < USERNS_SIZE).unwrap_or(OVERFLOW_ID)
+        let Some(base) = self.userns_base else { return id };
+        id.checked_sub(base).filter(|id| *id < USERNS_SIZE).unwrap_or(OVERFLOW_ID)
     }
 }
 
 /// Reads all extended attributes of an open file.
-fn attributes(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
+fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut names = vec![0; MAX_XATTR_SIZE];
     let length = match flistxattr(file, &mut names[..]) {
         Err(Errno::OPNOTSUPP) => 0,
@@ -176,10 +176,10 @@ fn attributes(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
 /// Converts version 3 file capabilities to version 2, which apply in every container. Version 3 includes a root user ID
 /// and applies only to the user namespace that set it (capabilities(7)).
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
-    const VERSION: usize = 3;
-    if value.len() == 24 && value[VERSION] == 3 {
+    const VERSION_OFFSET: usize = 3;
+    if value.len() == 24 && value[VERSION_OFFSET] == 3 {
         value.truncate(20);
-        value[VERSION] = 2;
+        value[VERSION_OFFSET] = 2;
     }
     value
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::entries::LayerWriter;
 use super::upper::{self, UpperDir};
 use super::{Change, ChangeKind, changes};
-use crate::image::MAX_BLOB;
+use crate::image::MAX_BLOB_SIZE;
 use crate::plan::Plan;
 
 /// Prefix of reserved whiteout names.
@@ -55,9 +55,9 @@ fn add(archive: &mut LayerWriter<impl Write>, upper: &UpperDir, change: &Change)
     let inode = upper.find(&change.path)?;
     let meta = inode.metadata();
     // A sparse file uses little disk space here but takes its full size in a layer.
-    if meta.is_file() && meta.len() > MAX_BLOB {
+    if meta.is_file() && meta.len() > MAX_BLOB_SIZE {
         return reject(format!(
-            "file size of {} bytes exceeds the maximum layer size of {MAX_BLOB} bytes",
+            "file size of {} bytes exceeds the maximum layer size of {MAX_BLOB_SIZE} bytes",
             meta.len()
         ));
     }

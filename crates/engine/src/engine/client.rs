@@ -132,15 +132,17 @@ impl ShimCall {
         };
         let mut payload = vec![0; length];
         self.stream.read_exact(&mut payload).await?;
-        let json = |error: serde_json::Error| CallError::Disconnected(error.into());
+        let json_error = |error: serde_json::Error| CallError::Disconnected(error.into());
         Ok(match kind {
             Kind::Ok => Response::Ok,
             Kind::Output => Response::Stdout(payload),
-            Kind::Errors => Response::Stderr(payload),
-            Kind::Exit => Response::Exit(serde_json::from_slice(&payload).map_err(json)?),
-            Kind::State => Response::State(serde_json::from_slice(&payload).map_err(json)?),
+            Kind::Stderr => Response::Stderr(payload),
+            Kind::Exit => Response::Exit(serde_json::from_slice(&payload).map_err(json_error)?),
+            Kind::State => Response::State(serde_json::from_slice(&payload).map_err(json_error)?),
             Kind::Error => {
-                return Err(CallError::Rejected(serde_json::from_slice(&payload).map_err(json)?));
+                return Err(CallError::Rejected(
+                    serde_json::from_slice(&payload).map_err(json_error)?,
+                ));
             }
         })
     }

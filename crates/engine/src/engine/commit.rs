@@ -12,7 +12,12 @@ use crate::{EngineError, Phase};
 impl Engine {
     /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that `new`
     /// does not specify is inherited from the container. If `pause` is set, the container is paused during the commit.
-    pub async fn commit(&self, id: &str, new: NewImage, pause: bool) -> Result<Image, EngineError> {
+    pub async fn commit(
+        &self,
+        id: &str,
+        new_image: NewImage,
+        pause: bool,
+    ) -> Result<Image, EngineError> {
         let container = self.inspect(id)?;
         let pause = pause && container.phase == Phase::Running && !container.is_paused;
         let engine = self.clone();
@@ -21,7 +26,7 @@ impl Engine {
             if pause {
                 engine.pause(&container.id).await?;
             }
-            let result = engine.create_image(&container.record, new).await;
+            let result = engine.create_image(&container.record, new_image).await;
             if pause && let Err(error) = engine.unpause(&container.id).await {
                 // The container has exited or was unpaused concurrently.
                 tracing::info!(container = container.name, %error,
@@ -47,18 +52,22 @@ impl Engine {
         self.images().add_layer(parents, lease, write).await.map_err(EngineError::Image)
     }
 
-    async fn create_image(&self, record: &Record, mut new: NewImage) -> Result<Image, EngineError> {
+    async fn create_image(
+        &self,
+        record: &Record,
+        mut new_image: NewImage,
+    ) -> Result<Image, EngineError> {
         let image = self.images().get(&record.image_id).await.map_err(EngineError::Image)?;
         let config = effective_config(&record.spec, image.config.clone());
-        let origin = &mut new.origin;
+        let origin = &mut new_image.origin;
         origin.container.clone_from(&record.id);
         origin.parent.clone_from(&image.id);
         origin.container_config = serde_json::to_value(&config).unwrap_or_default();
         origin.container_config["Image"] = record.spec.image.as_str().into();
-        new.config = new.config.with_defaults(config);
+        new_image.config = new_image.config.with_defaults(config);
         let (plan, created_by) = (record.plan.clone(), record.plan.args.join(" "));
         let write = move |output| layer::write(&plan, output, &[], None);
-        self.images().derive(&image, new, created_by, write).await.map_err(EngineError::Image)
+        self.images().derive(&image, new_image, created_by, write).await.map_err(EngineError::Image)
     }
 }
 

@@ -51,13 +51,13 @@ impl Engine {
             ImageError::NotFound(name) => EngineError::ImageNotFound(name),
             other => EngineError::Image(other),
         })?;
-        let mut layers = self.inner.images.unpacked(&image).await.map_err(EngineError::Image)?;
+        let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
-        self.create_on(spec, Rootfs { id: image.id, layers, config: image.config }).await
+        self.create_with_rootfs(spec, Rootfs { id: image.id, layers, config: image.config }).await
     }
 
     /// Creates a container from a root filesystem that does not have to be in the image store.
-    pub async fn create_on(
+    pub async fn create_with_rootfs(
         &self,
         mut spec: ContainerSpec,
         rootfs: Rootfs,
@@ -151,7 +151,8 @@ impl Engine {
         let edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
         let stop = spec.stop_signal.clone().unwrap_or_else(|| image.stop_signal.clone());
-        let stop_signal = if stop.is_empty() { Ok(libc::SIGTERM) } else { resolve::signal(&stop) };
+        let stop_signal =
+            if stop.is_empty() { Ok(libc::SIGTERM) } else { resolve::parse_signal(&stop) };
         let stop_signal = stop_signal.map_err(&invalid)?;
         let mut anonymous = Vec::new();
         let mounts = self.resolve_mounts(id, &spec, image, &mut anonymous)?;
@@ -314,13 +315,13 @@ impl Engine {
         }
         for target in image.volumes.keys().map(PathBuf::from) {
             // A mount below a shared bind mount would appear on the host, which an image must not request.
-            let replaces = |mount: &PlanMount| {
+            let covers_target = |mount: &PlanMount| {
                 *mount.target() == target
                     || (mount.is_shared() && target.starts_with(mount.target()))
             };
-            if !mounts.iter().any(replaces) {
-                let none = BTreeMap::new;
-                let volume = self.acquire_volume(id, "", none(), none(), anonymous)?;
+            if !mounts.iter().any(covers_target) {
+                let empty = BTreeMap::new;
+                let volume = self.acquire_volume(id, "", empty(), empty(), anonymous)?;
                 mounts.push(volume_mount(volume, target, false, true));
             }
         }
@@ -378,7 +379,7 @@ impl Engine {
         });
         let shim = shim.await?;
         let (dir, run_dir) = (self.dir(&record.id), self.run_dir(&record.id));
-        let errors = fs::File::create(dir.join("shim.log")).map_err(io)?;
+        let stderr_log = fs::File::create(dir.join("shim.log")).map_err(io)?;
         let limits = record.spec.log;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim)
@@ -391,7 +392,7 @@ impl Engine {
             .env_clear()
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(errors)
+            .stderr(stderr_log)
             .spawn()
             .map_err(io)?;
         if let Some(mut input) = child.stdin.take() {
@@ -430,20 +431,20 @@ impl Engine {
 }
 
 fn volume_mount(
-    (name, content): (String, MountSource),
+    (name, source): (String, MountSource),
     target: PathBuf,
     read_only: bool,
     copy_up: bool,
 ) -> PlanMount {
     PlanMount::Bind {
-        source: content.path,
+        source: source.path,
         target,
-        read_only: read_only || content.read_only,
+        read_only: read_only || source.read_only,
         propagation: Propagation::Rprivate,
-        recursive: content.recursive,
-        copy_up: copy_up && !content.read_only,
+        recursive: source.recursive,
+        copy_up: copy_up && !source.read_only,
         volume: Some(name),
-        flags: content.flags,
+        flags: source.flags,
     }
 }
 

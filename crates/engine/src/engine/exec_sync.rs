@@ -12,9 +12,9 @@ use crate::{EngineError, Phase};
 /// Default limit for a command's output in bytes.
 const DEFAULT_MAX_OUTPUT: usize = 64 << 10;
 /// Exit code of a command that was killed after its timeout, as in `timeout(1)`.
-const TIMED_OUT: i32 = 124;
+const TIMED_OUT_EXIT_CODE: i32 = 124;
 /// Shell exit code for a command that cannot be executed.
-const NOT_EXECUTABLE: i32 = 126;
+const NOT_EXECUTABLE_EXIT_CODE: i32 = 126;
 
 impl Engine {
     /// Runs a command and waits for it to exit. Fails if the command cannot be executed.
@@ -55,7 +55,7 @@ impl Engine {
         match result {
             Some(Ok(code)) => Ok(ExecResult { code, output, timed_out: false }),
             Some(Err(error)) => Err(call_error(entry, error)),
-            None => Ok(ExecResult { code: TIMED_OUT, output, timed_out: true }),
+            None => Ok(ExecResult { code: TIMED_OUT_EXIT_CODE, output, timed_out: true }),
         }
     }
 }
@@ -69,7 +69,7 @@ pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(),
     Err(EngineError::NotExecutable {
         container: container.to_owned(),
         message,
-        code: NOT_EXECUTABLE,
+        code: NOT_EXECUTABLE_EXIT_CODE,
     })
 }
 

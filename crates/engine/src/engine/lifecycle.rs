@@ -114,11 +114,11 @@ impl Engine {
         });
         let record = Arc::new(prepared.await?);
         // The record only has to be on disk before the command starts, so write it concurrently.
-        let (written, spawned) = tokio::join!(
+        let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
             self.spawn_shim(&record, files, secret_env, env_ready)
         );
-        let pid = spawned?;
+        let pid = spawn_result?;
         *entry.record.write() = record;
         entry.exited.send_replace(false);
         entry.phase.send_replace(Phase::Created);
@@ -135,10 +135,10 @@ impl Engine {
                 let _ = waiter.send(call);
             }
         }
-        if written.is_err() {
+        if write_result.is_err() {
             self.terminate(entry, None, None).await?;
         }
-        written
+        write_result
     }
 
     /// Recreates the files and mounts that a previous run or a reboot removed.
@@ -238,12 +238,12 @@ impl Engine {
             Phase::Running if grace.is_zero() => None,
             Phase::Running => Some((signal.unwrap_or(entry.record().stop_signal), grace)),
         };
-        for (signal, time) in graceful.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)]) {
+        for (signal, wait_time) in graceful.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)]) {
             let Ok(sent) = timeout(SIGNAL_TIMEOUT, self.send_signal(entry, signal)).await else {
                 break;
             };
             sent?;
-            if let Ok(status) = timeout(time, wait_for_exit(entry)).await {
+            if let Ok(status) = timeout(wait_time, wait_for_exit(entry)).await {
                 return status;
             }
         }
@@ -290,7 +290,7 @@ impl Engine {
         blocking(move || {
             let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
             cgroup::remove(&cgroup).map_err(context("cgroup"))?;
-            cgroup::remove(&cgroup::file_helper(&cgroup)).map_err(context("cgroup"))?;
+            cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
             // Remove the pending volume list first. Without a record, it would cause the volumes to be deleted.
             ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
                 .map_err(context("pending volume list"))?;

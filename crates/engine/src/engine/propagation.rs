@@ -48,11 +48,11 @@ fn parse_mount(line: &str) -> Option<Mount> {
         .iter()
         .fold(mount_point.to_owned(), |mount_point, (escape, ch)| mount_point.replace(escape, ch));
     let tags: Vec<&str> = fields.skip(1).collect();
-    let has = |kind: &str| tags.iter().any(|tag| tag.starts_with(kind));
+    let has_tag = |kind: &str| tags.iter().any(|tag| tag.starts_with(kind));
     Some(Mount {
         mount_point: mount_point.into(),
-        is_shared: has("shared:"),
-        is_slave: has("master:"),
+        is_shared: has_tag("shared:"),
+        is_slave: has_tag("master:"),
     })
 }
 

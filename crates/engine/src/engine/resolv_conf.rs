@@ -52,8 +52,8 @@ fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
     // Compare ctimes, because a file restored from a backup or the new target of a symlink can have an old mtime.
-    let changes = [fs::metadata(host)?, fs::symlink_metadata(host)?];
-    if changes.iter().any(|file| (file.ctime(), file.ctime_nsec()) > modified) {
+    let host_metadata = [fs::metadata(host)?, fs::symlink_metadata(host)?];
+    if host_metadata.iter().any(|file| (file.ctime(), file.ctime_nsec()) > modified) {
         fs::write(copy, fs::read(host)?)?;
     }
     Ok(())

@@ -86,7 +86,7 @@ fn merge_healthcheck(custom: &Healthcheck, base: Healthcheck) -> Healthcheck {
 }
 
 /// Parses a signal number or name. The `SIG` prefix is optional.
-pub fn signal(text: &str) -> Result<i32, String> {
+pub fn parse_signal(text: &str) -> Result<i32, String> {
     let unknown = || format!("unknown signal \"{}\"", excerpt(text));
     if let Ok(number) = text.parse::<i32>() {
         return if (1..=64).contains(&number) { Ok(number) } else { Err(unknown()) };
@@ -197,12 +197,12 @@ mod tests {
 
     #[test]
     fn rejects_unknown_and_out_of_range_signals() {
-        assert_eq!(signal("SIGRTMIN+3"), Ok(libc::SIGRTMIN() + 3));
-        assert_eq!(signal("rtmin"), Ok(libc::SIGRTMIN()));
+        assert_eq!(parse_signal("SIGRTMIN+3"), Ok(libc::SIGRTMIN() + 3));
+        assert_eq!(parse_signal("rtmin"), Ok(libc::SIGRTMIN()));
         for text in ["RTMIN+2147483647", "RTMIN+31", "RTMIN-1", "RTMIN+x", "0", "65", "SIGNOT"] {
-            assert_eq!(signal(text).unwrap_err(), format!("unknown signal \"{text}\""));
+            assert_eq!(parse_signal(text).unwrap_err(), format!("unknown signal \"{text}\""));
         }
-        assert!(signal(&"x".repeat(3 << 20)).unwrap_err().len() < 200);
+        assert!(parse_signal(&"x".repeat(3 << 20)).unwrap_err().len() < 200);
     }
 
     #[test]
@@ -243,10 +243,10 @@ mod tests {
 
     #[test]
     fn parses_signal_names_and_numbers() {
-        assert_eq!(signal("SIGTERM"), Ok(15));
-        assert_eq!(signal("kill"), Ok(9));
-        assert_eq!(signal("2"), Ok(2));
-        assert_eq!(signal("SIGFOO").unwrap_err(), "unknown signal \"SIGFOO\"");
+        assert_eq!(parse_signal("SIGTERM"), Ok(15));
+        assert_eq!(parse_signal("kill"), Ok(9));
+        assert_eq!(parse_signal("2"), Ok(2));
+        assert_eq!(parse_signal("SIGFOO").unwrap_err(), "unknown signal \"SIGFOO\"");
     }
 
     #[test]

@@ -52,10 +52,10 @@ struct Queue {
 
 struct Overflow {
     file: Arc<File>,
-    read: u64,
-    written: u64,
+    read_offset: u64,
+    write_offset: u64,
     /// Offset up to which disk space has been released.
-    punched: u64,
+    punched_offset: u64,
 }
 
 impl Spool {
@@ -96,24 +96,30 @@ impl Spool {
         if queue.file.is_none() {
             let dir = dir.to_owned();
             let file = blocking(move || tempfile::tempfile_in(dir)).await?;
-            queue.file = Some(Overflow { file: Arc::new(file), read: 0, written: 0, punched: 0 });
+            queue.file = Some(Overflow {
+                file: Arc::new(file),
+                read_offset: 0,
+                write_offset: 0,
+                punched_offset: 0,
+            });
         }
         let Some(overflow) = &mut queue.file else { return Ok(()) };
-        if overflow.written - overflow.read > MAX_BACKLOG {
+        if overflow.write_offset - overflow.read_offset > MAX_BACKLOG {
             return Err(io::Error::other(format!("unread output exceeds {MAX_BACKLOG} bytes")));
         }
         let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
         record.push(stream as u8);
         record.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
         record.extend_from_slice(bytes);
-        let (file, offset, length) = (overflow.file.clone(), overflow.written, record.len() as u64);
+        let (file, offset, length) =
+            (overflow.file.clone(), overflow.write_offset, record.len() as u64);
         let dir = dir.to_owned();
         blocking(move || {
             swarm_disk::check(&dir, Level::Critical).map_err(io::Error::other)?;
             file.write_all_at(&record, offset)
         })
         .await?;
-        overflow.written += length;
+        overflow.write_offset += length;
         Ok(())
     }
 
@@ -152,24 +158,28 @@ impl Queue {
             return Some(chunk);
         }
         let overflow = self.file.as_mut()?;
-        let (file, offset) = (overflow.file.clone(), overflow.read);
-        let read = blocking(move || {
+        let (file, offset) = (overflow.file.clone(), overflow.read_offset);
+        let read_chunk = blocking(move || {
             let mut header = [0; HEADER_LEN];
             file.read_exact_at(&mut header, offset)?;
             let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
             let mut bytes = vec![0; length as usize];
             file.read_exact_at(&mut bytes, offset + HEADER_LEN as u64)?;
-            let is_error = header[0] == LogStream::Stderr as u8;
-            Ok((if is_error { LogStream::Stderr } else { LogStream::Stdout }, Bytes::from(bytes)))
+            let is_stderr = header[0] == LogStream::Stderr as u8;
+            Ok((if is_stderr { LogStream::Stderr } else { LogStream::Stdout }, Bytes::from(bytes)))
         });
-        let chunk = read.await;
-        overflow.read += chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
-        if overflow.read == overflow.written || chunk.is_err() {
+        let chunk = read_chunk.await;
+        overflow.read_offset +=
+            chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
+        if overflow.read_offset == overflow.write_offset || chunk.is_err() {
             self.file = None;
-        } else if overflow.read - overflow.punched >= PUNCH_HOLE_SIZE {
-            let (file, from, length) =
-                (overflow.file.clone(), overflow.punched, overflow.read - overflow.punched);
-            overflow.punched = overflow.read;
+        } else if overflow.read_offset - overflow.punched_offset >= PUNCH_HOLE_SIZE {
+            let (file, from, length) = (
+                overflow.file.clone(),
+                overflow.punched_offset,
+                overflow.read_offset - overflow.punched_offset,
+            );
+            overflow.punched_offset = overflow.read_offset;
             // If the filesystem cannot punch holes, the space is released when the file is closed.
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             let _ = blocking(move || Ok(fallocate(&*file, flags, from, length)?)).await;

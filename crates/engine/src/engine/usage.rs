@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use super::{Engine, blocking};
 use crate::cgroup::usage::{self, Usage};
-use crate::disk_usage::{scan_permit, size_of};
+use crate::disk_usage::{dir_size, scan_permit};
 use crate::{ContainerState, EngineError, NetworkMode};
 
 /// Traffic counters of a network interface.
@@ -73,7 +73,7 @@ impl Engine {
         blocking(move || {
             // The walk continues if the client disconnects, so it must own the permit.
             let _permit = permit;
-            size_of(&upper).map_err(EngineError::io("measure container disk usage"))
+            dir_size(&upper).map_err(EngineError::io("measure container disk usage"))
         })
         .await
     }

@@ -17,13 +17,13 @@ use tar::EntryType;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::blobs::{MAX_BLOB, StagedBlob};
+use super::blobs::{MAX_BLOB_SIZE, StagedBlob};
 use super::compression::{self, Compression};
 use super::config::ConfigFile;
 use super::digest::{self, HashingReader};
 use super::entries;
 use super::error::{ImageError, IoContext, Result};
-use super::json::{MAX_JSON, parse_json};
+use super::json::{MAX_JSON_SIZE, parse_json};
 use super::{ImageStore, Inner, Names};
 use crate::excerpt::excerpt;
 
@@ -90,9 +90,9 @@ struct ArchiveContents {
 impl ArchiveContents {
     fn read(inner: &Inner, archive: impl Read) -> Result<Self> {
         let malformed = |e| entries::malformed("image archive", &e);
-        let plain = compression::decompress_any(archive).map_err(malformed)?;
+        let decompressed = compression::decompress_any(archive).map_err(malformed)?;
         let (mut contents, mut count) = (Self::default(), 0);
-        entries::for_each(plain, "image archive", |entry| {
+        entries::for_each(decompressed, "image archive", |entry| {
             count += 1;
             if count > MAX_FILES {
                 let subject = "the number of files in the image archive".to_owned();
@@ -124,11 +124,11 @@ impl ArchiveContents {
         if DOCUMENTS.contains(&name.as_str()) {
             let mut bytes = Vec::new();
             content
-                .take(MAX_JSON + 1)
+                .take(MAX_JSON_SIZE + 1)
                 .read_to_end(&mut bytes)
                 .context(|| format!("read {subject}"))?;
-            if bytes.len() as u64 > MAX_JSON {
-                return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON });
+            if bytes.len() as u64 > MAX_JSON_SIZE {
+                return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON_SIZE });
             }
             self.documents.insert(name, bytes);
         } else {
@@ -260,10 +260,10 @@ fn check_layers(
 fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
     let context = || format!("read layer {digest}");
     let (file, _) = inner.blobs.open_blob(digest)?;
-    let (plain, compression) = compression::decompress(file).context(context)?;
+    let (decompressed, compression) = compression::decompress(file).context(context)?;
     let actual = match compression {
         Compression::None => digest.to_owned(),
-        _ => HashingReader::new(plain, MAX_BLOB).finish().context(context)?.0,
+        _ => HashingReader::new(decompressed, MAX_BLOB_SIZE).finish().context(context)?.0,
     };
     Ok((actual, compression))
 }

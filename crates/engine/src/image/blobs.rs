@@ -12,11 +12,11 @@ use tempfile::{NamedTempFile, TempPath};
 use super::digest::{self, Hasher};
 use super::disk_pressure::SpaceCheck;
 use super::error::{ImageError, IoContext, Result};
-use super::json::MAX_JSON;
+use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Manifest};
 
 /// Maximum blob size in bytes. Real layers are far smaller; the limit guards against unbounded streams.
-pub(crate) const MAX_BLOB: u64 = 64 << 30;
+pub(crate) const MAX_BLOB_SIZE: u64 = 64 << 30;
 /// Size of the copy buffer in bytes.
 const CHUNK_SIZE: usize = 256 * 1024;
 
@@ -69,20 +69,22 @@ impl Blobs {
     /// Reads a small blob and verifies its digest again.
     pub(super) fn read_json(&self, digest: &str) -> Result<Vec<u8>> {
         let (file, size) = self.open_blob(digest)?;
-        if size > MAX_JSON {
+        if size > MAX_JSON_SIZE {
             return Err(ImageError::LimitExceeded {
                 subject: format!("blob {digest}"),
-                limit: MAX_JSON,
+                limit: MAX_JSON_SIZE,
             });
         }
         let mut bytes = Vec::with_capacity(size as usize);
-        file.take(MAX_JSON).read_to_end(&mut bytes).context(|| format!("read blob {digest}"))?;
+        file.take(MAX_JSON_SIZE)
+            .read_to_end(&mut bytes)
+            .context(|| format!("read blob {digest}"))?;
         verify(&format!("blob {digest}"), digest, &digest::from_bytes(&bytes))?;
         Ok(bytes)
     }
 
     /// Returns the digest of the first missing blob of `manifest`.
-    pub(super) fn missing<'m>(&self, manifest: &'m Manifest) -> Option<&'m str> {
+    pub(super) fn find_missing<'m>(&self, manifest: &'m Manifest) -> Option<&'m str> {
         manifest.blobs().map(|blob| blob.digest.as_str()).find(|digest| !self.has(digest))
     }
 
@@ -109,10 +111,10 @@ impl Blobs {
                 Err(e) => return Err(e).context(|| format!("read {subject}")),
             };
             size += n as u64;
-            if size > MAX_BLOB {
+            if size > MAX_BLOB_SIZE {
                 return Err(ImageError::LimitExceeded {
                     subject: subject.to_owned(),
-                    limit: MAX_BLOB,
+                    limit: MAX_BLOB_SIZE,
                 });
             }
             space.before_write(n as u64)?;
@@ -165,7 +167,7 @@ impl Blobs {
         let mut digests = Vec::new();
         for entry in fs::read_dir(&self.dir).context(context)? {
             let entry = entry.context(context)?;
-            if entry.metadata().context(context)?.len() <= MAX_JSON
+            if entry.metadata().context(context)?.len() <= MAX_JSON_SIZE
                 && let Some(hex) = entry.file_name().to_str()
             {
                 digests.push(format!("sha256:{hex}"));

@@ -56,8 +56,8 @@ impl BuildCache {
         let path = root.join("steps.json");
         let steps: Vec<CachedStep> = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            read => {
-                let bytes = read.context(|| format!("read {}", path.display()))?;
+            result => {
+                let bytes = result.context(|| format!("read {}", path.display()))?;
                 parse_json(&bytes, "build cache").unwrap_or_else(|error| {
                     tracing::warn!(%error, "failed to parse build cache; starting empty");
                     Vec::new()

@@ -122,24 +122,25 @@ impl Records {
 
     /// Adds an image or merges its names into an existing record, moving tags from other images as needed. Returns the
     /// merged record.
-    pub(super) fn add(&mut self, mut new: Record) -> &Record {
+    pub(super) fn add(&mut self, mut record: Record) -> &Record {
         for image in &mut self.images {
-            let moved = image.tags.intersection(&new.tags).filter(|_| image.digest != new.digest);
+            let moved =
+                image.tags.intersection(&record.tags).filter(|_| image.digest != record.digest);
             let moved: Vec<String> = moved.map(|tag| repository(tag).to_owned()).collect();
             image.former_repositories.extend(moved);
-            image.tags.retain(|tag| !new.tags.contains(tag));
+            image.tags.retain(|tag| !record.tags.contains(tag));
         }
-        self.lists.retain(|tag, _| !new.tags.contains(tag));
-        let index = self.images.iter().position(|image| image.digest == new.digest);
+        self.lists.retain(|tag, _| !record.tags.contains(tag));
+        let index = self.images.iter().position(|image| image.digest == record.digest);
         let index = index.unwrap_or(self.images.len());
         if let Some(existing) = self.images.get_mut(index) {
-            new.tags.append(&mut existing.tags);
-            new.digests.append(&mut existing.digests);
-            new.former_repositories.append(&mut existing.former_repositories);
-            new.stacks.append(&mut existing.stacks);
-            *existing = new;
+            record.tags.append(&mut existing.tags);
+            record.digests.append(&mut existing.digests);
+            record.former_repositories.append(&mut existing.former_repositories);
+            record.stacks.append(&mut existing.stacks);
+            *existing = record;
         } else {
-            self.images.push(new);
+            self.images.push(record);
         }
         &self.images[index]
     }

@@ -59,7 +59,7 @@ pub(super) fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn R
 }
 
 /// Decompresses bzip2 and xz input. Formats that are valid for layers pass through unchanged.
-pub(super) fn as_layer<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub(super) fn to_layer_format<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     match Compression::detect(reader.fill_buf()?) {
         Ok(_) => Ok(Box::new(reader)),

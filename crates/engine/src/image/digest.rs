@@ -58,8 +58,8 @@ impl<R: Read> HashingReader<R> {
 
     /// Drains the reader and returns the digest and total length.
     pub(super) fn finish(mut self) -> io::Result<(String, u64)> {
-        let mut rest = [0; 16 * 1024];
-        while self.read(&mut rest)? > 0 {}
+        let mut buffer = [0; 16 * 1024];
+        while self.read(&mut buffer)? > 0 {}
         Ok((self.hasher.finish(), self.count))
     }
 }
@@ -83,10 +83,12 @@ mod tests {
 
     #[test]
     fn accepts_only_lowercase_sha256_digests() {
-        let good = from_bytes(b"");
-        assert_eq!(hex_part(&good).unwrap().len(), HEX_LEN);
-        for bad in ["", "sha256:", "sha512:00", "sha256:../../etc/passwd", &good.to_uppercase()] {
-            assert!(hex_part(bad).is_err(), "{bad}");
+        let valid = from_bytes(b"");
+        assert_eq!(hex_part(&valid).unwrap().len(), HEX_LEN);
+        for invalid in
+            ["", "sha256:", "sha512:00", "sha256:../../etc/passwd", &valid.to_uppercase()]
+        {
+            assert!(hex_part(invalid).is_err(), "{invalid}");
         }
     }
 

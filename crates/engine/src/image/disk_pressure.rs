@@ -36,20 +36,20 @@ impl Inner {
 /// Periodic disk space check for large writes.
 pub(super) struct SpaceCheck {
     dir: PathBuf,
-    unchecked: u64,
+    unchecked_bytes: u64,
 }
 
 impl SpaceCheck {
     /// Creates a check for the filesystem containing `dir`.
     pub(super) fn new(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), unchecked: CHECK_INTERVAL_BYTES }
+        Self { dir: dir.into(), unchecked_bytes: CHECK_INTERVAL_BYTES }
     }
 
     /// Must be called before writing `bytes` bytes. Fails if there is not enough disk space.
     pub(super) fn before_write(&mut self, bytes: u64) -> Result<()> {
-        self.unchecked = self.unchecked.saturating_add(bytes);
-        if self.unchecked >= CHECK_INTERVAL_BYTES {
-            self.unchecked = 0;
+        self.unchecked_bytes = self.unchecked_bytes.saturating_add(bytes);
+        if self.unchecked_bytes >= CHECK_INTERVAL_BYTES {
+            self.unchecked_bytes = 0;
             check_for(&self.dir, Level::Critical, bytes)?;
         }
         Ok(())

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use super::catalog::{Records, repository};
 use super::config::ConfigFile;
 use super::error::{ImageError, Result};
-use super::json::MAX_JSON;
+use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST, Platform};
 use super::reference::Reference;
 use super::registry::{Registry, RegistryAuth};
@@ -163,8 +163,8 @@ async fn fetch_small_blob(registry: &Registry, blob: &Descriptor) -> Result<Byte
         ImageError::Registry { registry: name, reference, reason }
     };
     while let Some(chunk) = stream.next().await.map_err(registry_error)? {
-        if (bytes.len() + chunk.len()) as u64 > MAX_JSON {
-            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON });
+        if (bytes.len() + chunk.len()) as u64 > MAX_JSON_SIZE {
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
         }
         bytes.extend_from_slice(&chunk);
     }

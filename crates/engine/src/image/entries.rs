@@ -18,7 +18,7 @@ use crate::excerpt::excerpt;
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
 /// Maximum unpacked image size in bytes. The largest real images are tens of gigabytes.
-pub(super) const MAX_UNPACKED: u64 = 128 << 30;
+pub(super) const MAX_UNPACKED_SIZE: u64 = 128 << 30;
 
 /// Tar block size in bytes.
 const BLOCK_SIZE: usize = 512;
@@ -41,18 +41,18 @@ impl<R: Read> Read for LimitedReader<R> {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
-        let mut read = self.inner.read(&mut buf[..max_len])?;
-        if read == 0 && max_len > 0 {
+        let mut count = self.inner.read(&mut buf[..max_len])?;
+        if count == 0 && max_len > 0 {
             // The limit only applies to headers, so a larger budget means that file data is being read.
             self.is_truncated |= remaining > MAX_HEADER_BYTES;
             if !self.is_truncated && self.block_offset > 0 {
-                read = max_len.min(BLOCK_SIZE - self.block_offset);
-                buf[..read].fill(0);
+                count = max_len.min(BLOCK_SIZE - self.block_offset);
+                buf[..count].fill(0);
             }
         }
-        self.block_offset = (self.block_offset + read) % BLOCK_SIZE;
-        self.remaining.set(remaining - read as u64);
-        Ok(read)
+        self.block_offset = (self.block_offset + count) % BLOCK_SIZE;
+        self.remaining.set(remaining - count as u64);
+        Ok(count)
     }
 }
 
@@ -90,17 +90,17 @@ pub(super) fn for_each<R: Read>(
     };
     let mut archive = tar::Archive::new(limited);
     let mut entries = archive.entries().map_err(malformed)?;
-    let mut length = 0_u64;
+    let mut total_size = 0_u64;
     loop {
         remaining.set(MAX_HEADER_BYTES);
         let Some(entry) = entries.next() else { return Ok(()) };
         let mut entry = entry.map_err(malformed)?;
         remaining.set(u64::MAX);
         // Holes in sparse files are read as zeros but occupy no space in the archive.
-        length = length.saturating_add(entry.size());
-        if length > MAX_UNPACKED {
+        total_size = total_size.saturating_add(entry.size());
+        if total_size > MAX_UNPACKED_SIZE {
             let subject = format!("total file size of the {subject}");
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
         visit(&mut entry)?;
         // Drain the entry so that its data is not charged to the next entry's header limit.
@@ -120,10 +120,10 @@ mod tests {
 
     impl Read for EndlessReader<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-            let read =
+            let count =
                 if self.0.is_empty() { io::repeat(0).read(buf)? } else { self.0.read(buf)? };
-            self.1.set(self.1.get() + read as u64);
-            Ok(read)
+            self.1.set(self.1.get() + count as u64);
+            Ok(count)
         }
     }
 
@@ -146,9 +146,9 @@ mod tests {
             ("a sparse map", [sparse.as_bytes().as_slice(), &map].concat()),
         ] {
             let consumed = Rc::new(Cell::new(0));
-            let read =
+            let result =
                 for_each(EndlessReader(&head, Rc::clone(&consumed)), "layer archive", |_| Ok(()));
-            let error = read.expect_err(subject).to_string();
+            let error = result.expect_err(subject).to_string();
             assert!(error.contains("entry headers exceed 1048576"), "{error}");
             assert!(consumed.get() <= MAX_HEADER_BYTES, "{subject}: {}", consumed.get());
         }
@@ -157,14 +157,15 @@ mod tests {
     #[test]
     fn rejects_invalid_archive_without_echoing_input() {
         let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
-        let read = |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
+        let error_for =
+            |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
         for junk in [&b"junk"[..], &b"\x1b[2J\xff".repeat(200)] {
             let expected = "invalid image: archive: not a valid tar archive";
-            assert_eq!(read(junk), expected);
+            assert_eq!(error_for(junk), expected);
         }
         for cut in [3000, 512 + 4999] {
             assert_eq!(
-                read(&archive[..cut]),
+                error_for(&archive[..cut]),
                 "invalid image: archive: unexpected end of archive",
                 "{cut}"
             );

@@ -5,7 +5,7 @@ use std::io::Read;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::blobs::MAX_BLOB;
+use super::blobs::MAX_BLOB_SIZE;
 use super::compression::{self, Compression};
 use super::config::{ConfigFile, History, RootFs};
 use super::digest::HashingReader;
@@ -45,14 +45,14 @@ impl Inner {
     /// Stores the layer, config and manifest, and returns the manifest digest. Does not add the image to the catalog.
     fn import(&self, rootfs_tar: impl Read, new: NewImage) -> Result<String> {
         let context = || "read the imported archive".to_owned();
-        let archive = compression::as_layer(rootfs_tar).context(context)?;
+        let archive = compression::to_layer_format(rootfs_tar).context(context)?;
         let (layer, size) =
             self.blobs.commit(self.blobs.stage(archive, "the imported archive")?)?;
         let (decoded, format) =
             compression::decompress(self.blobs.open_blob(&layer)?.0).context(context)?;
         let diff_id = match format {
             Compression::None => layer.clone(),
-            _ => HashingReader::new(decoded, MAX_BLOB).finish().context(context)?.0,
+            _ => HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?.0,
         };
         let platform = new.platform.unwrap_or_else(Platform::host);
         let step = History {

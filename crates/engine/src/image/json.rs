@@ -6,7 +6,7 @@ use super::error::{ImageError, Result};
 use crate::excerpt::excerpt;
 
 /// Maximum size in bytes of a manifest, index or config that is loaded into memory.
-pub const MAX_JSON: u64 = 8 << 20;
+pub const MAX_JSON_SIZE: u64 = 8 << 20;
 
 pub(super) fn parse_json<T: for<'de> Deserialize<'de>>(bytes: &[u8], subject: &str) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| {

@@ -12,10 +12,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-use super::blobs::{self, Blobs, MAX_BLOB, create_private_dir, sync_dir};
+use super::blobs::{self, Blobs, MAX_BLOB_SIZE, create_private_dir, sync_dir};
 use super::compression;
 use super::digest::{self, HashingReader};
-use super::entries::MAX_UNPACKED;
+use super::entries::MAX_UNPACKED_SIZE;
 use super::error::{ImageError, IoContext, Result};
 use super::manifest::Layer;
 use super::unpack;
@@ -91,7 +91,7 @@ impl Layers {
     }
 
     /// Returns an empty directory for images without layers, because overlayfs requires a lower directory.
-    pub(super) fn empty(&self) -> Result<PathBuf> {
+    pub(super) fn empty_dir(&self) -> Result<PathBuf> {
         let path = self.dir.join("empty").join(DIFF_DIR);
         fs::create_dir_all(&path).context(|| format!("create directory {}", path.display()))?;
         Ok(path)
@@ -123,13 +123,13 @@ impl Layers {
             .context(context)?;
         let remaining = || -> Result<u64> {
             let sizes = image_layers.iter().map(|layer| self.size(&layer.chain_id));
-            Ok(MAX_UNPACKED.saturating_sub(sizes.sum::<Result<_>>()?))
+            Ok(MAX_UNPACKED_SIZE.saturating_sub(sizes.sum::<Result<_>>()?))
         };
         let size = unpack_verified(blobs, layer, &diff, remaining()?)?;
         // Check again because other layers may have been unpacked concurrently.
         if size > remaining()? {
             let subject = "unpacked image size".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED });
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
         fs::write(temp.path().join(SIZE_FILE), size.to_string())
             .and_then(|()| fs::copy(BOOT_ID_PATH, temp.path().join(UNSYNCED_FILE)))
@@ -193,7 +193,7 @@ fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Res
     })?;
     let subject = format!("layer {}", layer.digest);
     let (decoded, _) = compression::decompress(file).context(|| format!("read {subject}"))?;
-    let mut decoded = HashingReader::new(decoded, MAX_BLOB);
+    let mut decoded = HashingReader::new(decoded, MAX_BLOB_SIZE);
     let size = unpack::unpack(&mut decoded, diff, quota)?;
     let (diff_id, _) = decoded.finish().context(|| format!("read {subject}"))?;
     blobs::verify(&format!("uncompressed {subject}"), &layer.diff_id, &diff_id)?;

@@ -120,8 +120,8 @@ impl Inner {
             let (mut blob, _) = self.blobs.open_blob(&layer.digest)?;
             let mut head = [0; 8];
             let context = || format!("read layer {}", layer.digest);
-            let read = io::Read::read(&mut blob, &mut head).context(context)?;
-            Compression::detect(&head[..read]).context(context)?
+            let count = io::Read::read(&mut blob, &mut head).context(context)?;
+            Compression::detect(&head[..count]).context(context)?
         };
         Ok(Descriptor::new(format.layer_media_type(), layer.digest.clone(), layer.size))
     }

@@ -29,7 +29,7 @@ impl Names {
     }
 
     /// Tags are shared by all users of the node, so a restricted fetch creates none.
-    pub(super) fn restricted(self, restriction: Option<&Restriction>) -> Self {
+    pub(super) fn with_restriction(self, restriction: Option<&Restriction>) -> Self {
         let Some(restriction) = restriction else { return self };
         Self { tags: BTreeSet::new(), stack: Some(restriction.stack.clone()), ..self }
     }

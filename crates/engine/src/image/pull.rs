@@ -135,7 +135,9 @@ impl ImageStore {
 
         let names = match options.unnamed {
             true => Names::default(),
-            false => Names::from_reference(reference, &resolved.pinned).restricted(restriction),
+            false => {
+                Names::from_reference(reference, &resolved.pinned).with_restriction(restriction)
+            }
         };
         let (digest, task_names) = (resolved.digest.clone(), names.clone());
         let image =

@@ -13,7 +13,7 @@ impl Inner {
         }
         let mut records = Records::default();
         for digest in self.blobs.list_small()? {
-            if let Some(record) = self.complete_image(digest) {
+            if let Some(record) = self.recover_record(digest) {
                 records.add(record);
             }
         }
@@ -29,11 +29,12 @@ impl Inner {
     }
 
     /// Returns a record for `digest` if it identifies an image manifest with complete content.
-    fn complete_image(&self, digest: String) -> Option<Record> {
+    fn recover_record(&self, digest: String) -> Option<Record> {
         let manifest = self.manifest(&digest).ok()?;
         let id = manifest.config.digest.clone();
         let record = Record { digest, id, ..Record::default() };
-        let is_complete = self.blobs.missing(&manifest).is_none() && self.image(&record).is_ok();
+        let is_complete =
+            self.blobs.find_missing(&manifest).is_none() && self.image(&record).is_ok();
         is_complete.then_some(record)
     }
 }

@@ -30,7 +30,7 @@ pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
 use super::blobs::verify;
 use super::digest;
 use super::error::{ImageError, Result};
-use super::json::MAX_JSON;
+use super::json::MAX_JSON_SIZE;
 use super::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 use super::reference::Reference;
 
@@ -149,11 +149,11 @@ impl Registry {
             request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.document_timeout);
         let response = self.send(request).await?;
         let subject = || format!("manifest for {}", self.reference);
-        let bytes = response::read(response, MAX_JSON)
+        let bytes = response::read(response, MAX_JSON_SIZE)
             .await
             .map_err(|error| self.transport_error(&error))?;
         let Some(bytes) = bytes else {
-            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON });
+            return Err(ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE });
         };
         let actual = digest::from_bytes(&bytes);
         if let Some(expected) = expected {

@@ -7,7 +7,7 @@
 
 use std::collections::HashSet;
 
-use super::blobs::{MAX_BLOB, verify};
+use super::blobs::{MAX_BLOB_SIZE, verify};
 use super::catalog::{Record, Records, repository};
 use super::digest::HashingReader;
 use super::error::{ImageError, IoContext, Result};
@@ -134,7 +134,8 @@ impl Inner {
         let context = || format!("read layer {}", layer.digest);
         let (file, _) = self.blobs.open_blob(&layer.digest)?;
         let (decoded, _) = compression::decompress(file).context(context)?;
-        let (actual, size) = HashingReader::new(decoded, MAX_BLOB).finish().context(context)?;
+        let (actual, size) =
+            HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
         // A chain ID is the digest of a short string. Used as a base layer, that string would select another image's
         // unpacked layer.
         if (1..TAR_BLOCK).contains(&size) {

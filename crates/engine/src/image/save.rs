@@ -97,12 +97,12 @@ impl Inner {
         for ((digest, list), tags) in selection {
             let manifest = self.manifest(&digest)?;
             for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
-                archive.blob(self, digest)?;
+                archive.add_blob(self, digest)?;
             }
             // Other platforms in the index may exist only in the registry.
             let index_blobs = list.iter().flat_map(|list| self.index_blobs(list));
             for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
-                archive.blob(self, &digest)?;
+                archive.add_blob(self, &digest)?;
             }
             index.extend(named_entries(
                 &self.top_level_descriptor(list.as_ref().unwrap_or(&digest))?,
@@ -118,9 +118,9 @@ impl Inner {
         }
         let media_type = Some(OCI_INDEX.to_owned());
         let index = Index { schema_version: 2, media_type, manifests: index };
-        archive.document("index.json", &index)?;
-        archive.document("manifest.json", &items)?;
-        archive.document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
+        archive.add_document("index.json", &index)?;
+        archive.add_document("manifest.json", &items)?;
+        archive.add_document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
         archive.builder.into_inner().context(|| "write the image archive".to_owned())
     }
 
@@ -158,22 +158,22 @@ struct Archive<W: Write> {
 }
 
 impl<W: Write> Archive<W> {
-    fn blob(&mut self, inner: &Inner, digest: &str) -> Result<()> {
+    fn add_blob(&mut self, inner: &Inner, digest: &str) -> Result<()> {
         if self.written.insert(digest.to_owned()) {
             let (file, size) = inner.blobs.open_blob(digest)?;
             let name = format!("blobs/sha256/{}", digest::hex_part(digest)?);
-            self.file(&name, size, file)?;
+            self.add_file(&name, size, file)?;
         }
         Ok(())
     }
 
-    fn document(&mut self, name: &str, value: &impl serde::Serialize) -> Result<()> {
+    fn add_document(&mut self, name: &str, value: &impl serde::Serialize) -> Result<()> {
         let bytes = serde_json::to_vec(value)
             .map_err(|e| ImageError::Invalid(format!("failed to serialize {name}: {e}")))?;
-        self.file(name, bytes.len() as u64, bytes.as_slice())
+        self.add_file(name, bytes.len() as u64, bytes.as_slice())
     }
 
-    fn file(&mut self, name: &str, size: u64, content: impl std::io::Read) -> Result<()> {
+    fn add_file(&mut self, name: &str, size: u64, content: impl std::io::Read) -> Result<()> {
         let mut header = tar::Header::new_gnu();
         header.set_size(size);
         header.set_mode(0o644);

@@ -54,7 +54,8 @@ impl ImageStore {
         super::blocking(move || {
             let decoded =
                 compression::decompress_any(archive).context(|| "read the archive".to_owned())?;
-            unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED, preserve_owners).map(drop)
+            unpack::unpack_plain(decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)
+                .map(drop)
         })
         .await
     }

@@ -46,10 +46,10 @@ async fn loads_compressed_layers_and_archives() {
     let loaded = store.load(Cursor::new(bzip2.finish().unwrap())).await.unwrap();
     assert_eq!(store.load(Cursor::new(gzip(&archive))).await.unwrap(), loaded);
     let image = store.get("two:1").await.unwrap();
-    let dirs = store.unpacked(&image).await.unwrap();
+    let dirs = store.layer_dirs(&image).await.unwrap();
     assert_eq!(dirs.len(), 2);
     assert_eq!(std::fs::read_to_string(dirs[1].join("etc/name")).unwrap(), "low");
-    assert_eq!(dirs, store.unpacked(&image).await.unwrap());
+    assert_eq!(dirs, store.layer_dirs(&image).await.unwrap());
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn concurrent_callers_unpack_layer_once() {
     let (dir, store) = store().await;
     load(&store, "web:1", &layer("x")).await;
     let image = store.get("web:1").await.unwrap();
-    let callers = (0..8).map(|_| store.unpacked(&image));
+    let callers = (0..8).map(|_| store.layer_dirs(&image));
     let results = futures::future::join_all(callers).await;
     assert!(results.iter().all(|r| r.as_ref().unwrap() == results[0].as_ref().unwrap()));
     assert_eq!(count(&dir.path().join("images/layers")), 1);
@@ -102,7 +102,7 @@ async fn restart_keeps_images_and_removes_temp_files() {
     let list = reopened.list().await.unwrap();
     assert_eq!(list[0].repo_tags, ["registry.example/team/web:stable", "web:1"]);
     let image = reopened.get(&list[0].id[7..15]).await.unwrap();
-    assert_eq!(reopened.unpacked(&image).await.unwrap().len(), 1);
+    assert_eq!(reopened.layer_dirs(&image).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -110,18 +110,18 @@ async fn images_survive_power_loss_at_any_write() {
     let (dir, store) = store().await;
     let copies = tempfile::tempdir().unwrap();
     let digest = load(&store, "web:1", &layer("x")).await.digest;
-    let cuts = swarm_disk::PowerCutRecorder::record(dir.path(), copies.path());
+    let recorder = swarm_disk::PowerCutRecorder::record(dir.path(), copies.path());
     load(&store, "web:2", &layer("y")).await;
     store.tag("web:1", "web:3").await.unwrap();
     store.remove("web:2", false, HashSet::new()).await.unwrap();
-    let copies = cuts.finish().unwrap();
+    let copies = recorder.finish().unwrap();
     assert!(copies.len() >= 12, "{copies:?}");
     for copy in copies {
         let root = copy.join("images");
         let store = ImageStore::open(root, RegistryAccess::default()).await.unwrap();
         assert_eq!(store.get("web:1").await.unwrap().digest, digest);
         for image in store.list().await.unwrap() {
-            store.unpacked(&store.get(&image.digest).await.unwrap()).await.unwrap();
+            store.layer_dirs(&store.get(&image.digest).await.unwrap()).await.unwrap();
         }
     }
 }
@@ -136,7 +136,7 @@ async fn lost_catalog_preserves_image_content() {
     for corrupt in corruptions {
         let (dir, store) = store().await;
         let digest = load(&store, "web:1", &layer("x")).await.digest;
-        store.unpacked(&store.get("web:1").await.unwrap()).await.unwrap();
+        store.layer_dirs(&store.get("web:1").await.unwrap()).await.unwrap();
         drop(store);
         let root = dir.path().join("images");
         corrupt(&root.join("images.json"));
@@ -205,7 +205,7 @@ async fn transfers_image_between_stores_by_digest() {
     let image = target.commit(&name, &digest, None).await.unwrap();
     assert!(image.repo_tags.is_empty(), "a reference with a digest should not create a tag");
     assert_eq!(image, target.get(&name).await.unwrap());
-    target.unpacked(&image).await.unwrap();
+    target.layer_dirs(&image).await.unwrap();
 }
 
 #[tokio::test]
@@ -228,7 +228,7 @@ async fn remove_keeps_shared_and_in_use_content() {
     store.load(Cursor::new(docker_archive("two:1", &both))).await.unwrap();
     let two = store.get("two:1").await.unwrap();
     for name in ["one:1", "two:1"] {
-        store.unpacked(&store.get(name).await.unwrap()).await.unwrap();
+        store.layer_dirs(&store.get(name).await.unwrap()).await.unwrap();
     }
 
     let error = store.remove(&one.id, false, HashSet::new()).await.unwrap_err();
@@ -246,7 +246,7 @@ async fn remove_keeps_shared_and_in_use_content() {
     let removed = store.remove(&one.id, false, HashSet::new()).await.unwrap();
     assert_eq!(removed, [Removed::Deleted(one.id.clone())]);
 
-    assert_eq!(store.unpacked(&two).await.unwrap().len(), 2);
+    assert_eq!(store.layer_dirs(&two).await.unwrap().len(), 2);
     let (blobs, layers) =
         (dir.path().join("images/blobs/sha256"), dir.path().join("images/layers"));
     assert_eq!((count(&blobs), count(&layers)), (4, 2));

@@ -31,11 +31,11 @@ const MAX_DIR_PATH_BYTES: usize = 64 << 20;
 /// Maximum size representable in a ustar header. Larger sizes appear only in the PAX header.
 const USTAR_MAX_SIZE: u64 = 0o77_777_777_777;
 
-const WHITEOUT: &[u8] = b".wh.";
-const OPAQUE: &[u8] = b".wh..wh..opq";
-const AUFS_META: &[u8] = b".wh..wh.";
-const XATTR_KEY: &[u8] = b"SCHILY.xattr.";
-const SPARSE_KEY: &[u8] = b"GNU.sparse.";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+const OPAQUE_MARKER: &[u8] = b".wh..wh..opq";
+const AUFS_META_PREFIX: &[u8] = b".wh..wh.";
+const PAX_XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
+const PAX_SPARSE_PREFIX: &[u8] = b"GNU.sparse.";
 
 /// Extracts an uncompressed tar stream into the empty directory `dest`, up to the end-of-archive marker. Returns the
 /// total file size in bytes, and fails if it exceeds `quota`.
@@ -85,7 +85,7 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         size = size.saturating_add(entry.size());
         if size > quota {
             let subject = "unpacked image size".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED });
+            return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED_SIZE });
         }
         space_check.before_write(entry.size())?;
         let mut meta = metadata(entry, &path)?;
@@ -127,14 +127,14 @@ impl DirTimes {
 /// Applies a whiteout or opaque marker. Returns `false` for ordinary entries.
 fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
     let name = path.name().map(OsStr::as_bytes).unwrap_or_default();
-    if name == OPAQUE {
+    if name == OPAQUE_MARKER {
         root.mark_opaque(&path.parent_path()?)?;
-    } else if let Some(hidden) = name.strip_prefix(WHITEOUT)
-        && !name.starts_with(AUFS_META)
+    } else if let Some(hidden) = name.strip_prefix(WHITEOUT_PREFIX)
+        && !name.starts_with(AUFS_META_PREFIX)
     {
         root.whiteout(&path.sibling(hidden)?)?;
     }
-    Ok(name.starts_with(WHITEOUT))
+    Ok(name.starts_with(WHITEOUT_PREFIX))
 }
 
 /// Creates an entry. Returns `true` for directories, which need their mtime set later.
@@ -168,7 +168,7 @@ fn create_entry<R: Read>(
             )));
         }
     };
-    root.node(path, meta, &node)?;
+    root.create_node(path, meta, &node)?;
     Ok(false)
 }
 
@@ -211,16 +211,17 @@ fn metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta>
     for extension in extensions {
         let extension = extension.map_err(malformed)?;
         let (key, value) = (extension.key_bytes(), extension.value_bytes());
-        if let Some(name) = key.strip_prefix(XATTR_KEY) {
+        if let Some(name) = key.strip_prefix(PAX_XATTR_PREFIX) {
             if is_allowed_xattr(name) {
                 meta.xattrs.push((name.to_vec(), value.to_vec()));
             }
-        } else if key.starts_with(SPARSE_KEY) {
+        } else if key.starts_with(PAX_SPARSE_PREFIX) {
             return Err(ImageError::Unsupported(format!(
                 "layer entry \"{path}\" is a sparse file in PAX format"
             )));
         } else if key == b"mtime" {
-            meta.mtime = pax_time(value).ok_or_else(|| path.reject("invalid modification time"))?;
+            meta.mtime =
+                parse_pax_time(value).ok_or_else(|| path.reject("invalid modification time"))?;
         } else if key == b"size" {
             check_size(value, header_size, path)?;
         }
@@ -248,7 +249,7 @@ fn is_allowed_xattr(name: &[u8]) -> bool {
 }
 
 /// Parses `seconds[.fraction]`, which may be negative.
-fn pax_time(value: &[u8]) -> Option<TimeSpec> {
+fn parse_pax_time(value: &[u8]) -> Option<TimeSpec> {
     let text = std::str::from_utf8(value).ok()?;
     let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: i64 = integer.parse().ok()?;

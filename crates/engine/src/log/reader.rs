@@ -34,7 +34,7 @@ type Line = io::Result<LogLine>;
 pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) -> Lines {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     tokio::spawn(async move {
-        if let Err(error) = pump(dir, options, exited, &sender).await {
+        if let Err(error) = stream_lines(dir, options, exited, &sender).await {
             // Ignore the error if the receiver has been dropped.
             let _ = sender.send(Err(error)).await;
         }
@@ -45,7 +45,7 @@ pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) ->
 /// Stream of log lines.
 pub type Lines = tokio_stream::wrappers::ReceiverStream<Line>;
 
-async fn pump(
+async fn stream_lines(
     dir: PathBuf,
     options: LogOptions,
     mut exited: watch::Receiver<bool>,
@@ -59,7 +59,7 @@ async fn pump(
         );
         None
     });
-    let mut cursor = start(&dir, &options).await?;
+    let mut cursor = initial_cursor(&dir, &options).await?;
     loop {
         // Check for exit before reading the log so that the final lines are not missed.
         let done = *exited.borrow() || !options.follow;
@@ -100,7 +100,7 @@ async fn pump(
     }
 }
 
-async fn start(dir: &Path, options: &LogOptions) -> io::Result<Cursor> {
+async fn initial_cursor(dir: &Path, options: &LogOptions) -> io::Result<Cursor> {
     let dir = dir.to_owned();
     let options = *options;
     tokio::task::spawn_blocking(move || match options.tail {
@@ -302,10 +302,10 @@ impl Watcher {
         let mut events = [0_u8; 4096];
         loop {
             // SAFETY: the buffer is valid for its length; the descriptor is open.
-            let read = unsafe {
+            let bytes_read = unsafe {
                 libc::read(self.fd.as_raw_fd(), events.as_mut_ptr().cast(), events.len())
             };
-            if read <= 0 {
+            if bytes_read <= 0 {
                 guard.clear_ready();
                 return Ok(());
             }

@@ -25,18 +25,18 @@ pub struct Rule {
 pub const ALLOWED: &[Rule] = &[
     Rule { kind: 'c', major: None, minor: None, access: "m" },
     Rule { kind: 'b', major: None, minor: None, access: "m" },
-    character(1, Some(3)),
-    character(1, Some(5)),
-    character(1, Some(7)),
-    character(1, Some(8)),
-    character(1, Some(9)),
-    character(5, Some(0)),
-    character(5, Some(1)),
-    character(5, Some(2)),
-    character(136, None),
+    char_device(1, Some(3)),
+    char_device(1, Some(5)),
+    char_device(1, Some(7)),
+    char_device(1, Some(8)),
+    char_device(1, Some(9)),
+    char_device(5, Some(0)),
+    char_device(5, Some(1)),
+    char_device(5, Some(2)),
+    char_device(136, None),
 ];
 
-const fn character(major: u32, minor: Option<u32>) -> Rule {
+const fn char_device(major: u32, minor: Option<u32>) -> Rule {
     Rule { kind: 'c', major: Some(major), minor, access: "rwm" }
 }
 

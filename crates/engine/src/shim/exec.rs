@@ -75,8 +75,8 @@ pub fn spawn(
 ) -> Result<ExecProcess, Failure> {
     let size = streams.and_then(|streams| streams.terminal);
     if size.is_some() {
-        let (inside, socket) = stdio::terminal().map_err(failure)?;
-        let (pid, status) = start(target, kind, inside, size)?;
+        let (child_stdio, socket) = stdio::terminal().map_err(failure)?;
+        let (pid, status) = start(target, kind, child_stdio, size)?;
         let streams = receive_terminal(&socket).ok_or_else(|| {
             let _ = kill(pid, Signal::SIGKILL);
             failure("failed to receive the exec terminal")
@@ -84,8 +84,8 @@ pub fn spawn(
         return Ok(ExecProcess { pid, status, streams });
     }
     let with_input = streams.is_some_and(|streams| streams.stdin);
-    let (inside, streams) = pipes(with_input, streams.is_some()).map_err(failure)?;
-    let (pid, status) = start(target, kind, inside, size)?;
+    let (child_stdio, streams) = pipes(with_input, streams.is_some()).map_err(failure)?;
+    let (pid, status) = start(target, kind, child_stdio, size)?;
     Ok(ExecProcess { pid, status, streams })
 }
 
@@ -93,7 +93,7 @@ pub fn spawn(
 fn start(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
-    inside: ChildStdio,
+    child_stdio: ChildStdio,
     size: Option<TerminalSize>,
 ) -> Result<(Pid, OwnedFd), Failure> {
     let (status, status_write) = pipe().map_err(failure)?;
@@ -101,7 +101,7 @@ fn start(
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
         ForkResult::Child => {
-            let [stdin, stdout, stderr] = &inside;
+            let [stdin, stdout, stderr] = &child_stdio;
             let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier];
             let is_privileged = matches!(kind, ExecKind::Command(command) if command.privileged);
             match (join_container(target, is_privileged, fds), kind) {
@@ -116,7 +116,7 @@ fn start(
         }
         ForkResult::Parent { child } => child,
     };
-    drop((inside, status_write, pid_write));
+    drop((child_stdio, status_write, pid_write));
     let polled = poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
     // The helper has either finished or is blocked.
     let kill_helper = || kill(helper, Signal::SIGKILL);

@@ -23,7 +23,7 @@ use super::process::Confinement;
 use super::user::User;
 use crate::diff::entries::LayerWriter;
 use crate::inode::Inode;
-use crate::wire::{Failure, FileAction, FileInfo, NO_FILE, READ_ONLY};
+use crate::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY, Failure, FileAction, FileInfo};
 
 /// Capabilities for reading and writing all files.
 const CAPABILITIES: [&str; 4] = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID"];
@@ -71,8 +71,8 @@ fn report(path: &Path, error: &io::Error) -> i32 {
     let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
     let _ = writeln!(io::stderr(), "{}: {error}{cause}", path.display());
     match error.kind() {
-        ErrorKind::NotFound => NO_FILE,
-        ErrorKind::ReadOnlyFilesystem => READ_ONLY,
+        ErrorKind::NotFound => EXIT_NOT_FOUND,
+        ErrorKind::ReadOnlyFilesystem => EXIT_READ_ONLY,
         _ => 1,
     }
 }

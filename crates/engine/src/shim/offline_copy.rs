@@ -50,7 +50,7 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
         );
     }
     Ok(Plan {
-        cgroup: cgroup::file_helper(&plan.cgroup),
+        cgroup: cgroup::file_helper_cgroup(&plan.cgroup),
         network: NetworkMode::None,
         pid: Sharing::Private,
         ipc: Sharing::Private,
@@ -118,7 +118,7 @@ fn run_helper(
     // Exports exclude volumes and must not contain new mount points for them.
     if !matches!(action, FileAction::Export) {
         let shared = SharedTrees::default();
-        filesystem.mount_all(Sources { secrets: Vec::new(), users: None, shared: &shared })?;
+        filesystem.mount_all(Sources { secrets: Vec::new(), userns: None, shared: &shared })?;
         // Clients copy into the working directory before the first start. An invalid directory is reported when the
         // container starts.
         let _ = filesystem.create_workdir();

@@ -82,7 +82,7 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
                 let message = format!("no such file or directory: \"{}\"", excerpt(name));
                 Err(Failure { message, code: NOT_FOUND })
             }
-            Err(_) => Err(denied(name)),
+            Err(_) => Err(permission_denied(name)),
         };
     }
     let mut found_denied = false;
@@ -94,7 +94,7 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
         }
     }
     if found_denied {
-        return Err(denied(name));
+        return Err(permission_denied(name));
     }
     // An option specified after the image or container name is interpreted as the command.
     let hint = if name.starts_with('-') {
@@ -106,7 +106,7 @@ pub fn find_executable(name: &str, search: &str) -> Result<PathBuf, Failure> {
     Err(Failure { message, code: NOT_FOUND })
 }
 
-fn denied(name: &str) -> Failure {
+fn permission_denied(name: &str) -> Failure {
     Failure { message: format!("permission denied: \"{}\"", excerpt(name)), code: NOT_EXECUTABLE }
 }
 

@@ -76,11 +76,11 @@ const JUMP_IF_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
 const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
 
 /// Offset of the system call number in `seccomp_data`; see seccomp(2).
-const CALL_NUMBER: u32 = 0;
+const SYSCALL_NR_OFFSET: u32 = 0;
 /// Offset of the architecture in `seccomp_data`.
-const ARCHITECTURE: u32 = 4;
+const ARCH_OFFSET: u32 = 4;
 /// Offset of the first argument in `seccomp_data`.
-const FIRST_ARGUMENT: u32 = 16;
+const FIRST_ARG_OFFSET: u32 = 16;
 /// `AUDIT_ARCH_I386`, used by 32-bit x86 binaries.
 const I386: u32 = 0x4000_0003;
 /// System call number of `socketcall` on 32-bit x86.
@@ -92,11 +92,11 @@ const OPEN_SOCKET: u32 = 1;
 /// pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
 #[cfg(target_arch = "x86_64")]
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
-    Instruction(LOAD, 0, 0, ARCHITECTURE),
+    Instruction(LOAD, 0, 0, ARCH_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 5, I386),
-    Instruction(LOAD, 0, 0, CALL_NUMBER),
+    Instruction(LOAD, 0, 0, SYSCALL_NR_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 3, SOCKETCALL),
-    Instruction(LOAD, 0, 0, FIRST_ARGUMENT),
+    Instruction(LOAD, 0, 0, FIRST_ARG_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 1, OPEN_SOCKET),
     Instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
 ];
@@ -118,9 +118,11 @@ fn build(capabilities: &[String]) -> Result<ScmpFilterContext, libseccomp::error
         let Ok(call) = ScmpSyscall::from_name(name) else { continue };
         match condition {
             None => context.add_rule(ScmpAction::Allow, call)?,
-            Some(condition) => {
-                context.add_rule_conditional(ScmpAction::Allow, call, &[compare(condition)])?
-            }
+            Some(condition) => context.add_rule_conditional(
+                ScmpAction::Allow,
+                call,
+                &[to_comparison(condition)],
+            )?,
         };
     }
     if hide_clone3 && let Ok(call) = ScmpSyscall::from_name("clone3") {
@@ -129,7 +131,7 @@ fn build(capabilities: &[String]) -> Result<ScmpFilterContext, libseccomp::error
     Ok(context)
 }
 
-fn compare(condition: Condition) -> ScmpArgCompare {
+fn to_comparison(condition: Condition) -> ScmpArgCompare {
     match condition {
         Condition::Equal(arg, value) => ScmpArgCompare::new(arg, ScmpCompareOp::Equal, value),
         Condition::Masked(arg, mask, value) => {

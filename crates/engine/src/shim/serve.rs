@@ -147,8 +147,8 @@ impl Server {
                 Source::Listener => self.accept(listener),
                 Source::Output(index) => self.read_output(index),
                 Source::Client(index) => self.serve_client(index, events),
-                Source::CommandStatus(index) => self.command_status(index),
-                Source::CommandOutput(index, output) => self.command_output(index, output),
+                Source::CommandStatus(index) => self.report_command_status(index),
+                Source::CommandOutput(index, output) => self.read_command_output(index, output),
                 Source::Notifier(index) => {
                     self.notifier.handle_event(index, events, &self.container);
                 }
@@ -251,9 +251,9 @@ impl Server {
             }
             Ok(count) => {
                 output.lines.feed(&self.buffer[..count], time, &mut self.records);
-                let kind = if index == 0 { Kind::Output } else { Kind::Errors };
+                let kind = if index == 0 { Kind::Output } else { Kind::Stderr };
                 for client in self.clients.iter_mut().filter(|c| c.role == Role::Attached) {
-                    client.output(kind, &self.buffer[..count]);
+                    client.send_output(kind, &self.buffer[..count]);
                 }
             }
             Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => return,
@@ -275,7 +275,7 @@ impl Server {
             client.flush();
         }
         if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
-            match client.request() {
+            match client.read_request() {
                 Ok(Some(request)) => self.handle_request(index, request),
                 Ok(None) if client.detach_requested => self.detach_command(index),
                 Ok(None) => {}
@@ -383,7 +383,7 @@ impl Server {
     /// Removes finished and disconnected clients, and terminates abandoned commands.
     fn cleanup(&mut self) {
         self.kill_abandoned_commands();
-        self.clients.retain(|client| !client.disconnected && !client.finished());
+        self.clients.retain(|client| !client.disconnected && !client.is_finished());
         self.notifier.cleanup();
     }
 

@@ -129,12 +129,12 @@ fn create(
             no_new_privileges: plan.no_new_privileges,
             notifier: seccomp::needs_notifier(&plan).then(|| notifier.as_raw_fd()),
         },
-        entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
+        userns_entry: namespace.as_ref().map(|namespace| namespace.entry(&plan, &user)),
         status: status.write.as_raw_fd(),
         start: UnixListener::bind(START_SOCKET)
             .map_err(|e| failure(format!("failed to bind {START_SOCKET}: {e}")))?,
     };
-    fork_first(&first, stdio, Sources { secrets, users: namespace.as_ref(), shared })
+    fork_first_process(&first, stdio, Sources { secrets, userns: namespace.as_ref(), shared })
         .map_err(failure)
 }
 
@@ -159,7 +159,7 @@ fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(
 }
 
 /// Forks the first process and waits until it can be started. Returns its PID.
-fn fork_first(
+fn fork_first_process(
     first: &FirstProcess<'_>,
     stdio: ChildStdio,
     sources: Sources<'_>,

@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 /// Maximum number of stacked mounts to unmount. The engine creates only one.
-const MAX_STACKED: usize = 16;
+const MAX_STACKED_MOUNTS: usize = 16;
 
 /// Option names, their mount(2) flags, and whether the option sets or clears the flag.
 const FLAGS: [(&str, MsFlags, bool); 18] = [
@@ -112,18 +112,18 @@ pub fn mount_on(target: &Path, device: &Device) -> Result<(), String> {
             Errno::ENODEV => {
                 format!("filesystem type {kind} is not supported by this node's kernel")
             }
-            errno => format!("failed to mount {} as {kind}: {}", printable(device), errno.desc()),
+            errno => format!("failed to mount {} as {kind}: {}", redact(device), errno.desc()),
         })
 }
 
 /// Returns a device or host for an error message, redacted if it may contain credentials. Task errors are visible to viewers.
-fn printable(source: &str) -> &str {
+fn redact(source: &str) -> &str {
     if source.contains(['@', '?', '=']) { "<redacted>" } else { source }
 }
 
 /// Unmounts all filesystems on `target`. Mounts in running containers are not affected.
 pub fn unmount(target: &Path) -> io::Result<()> {
-    for _ in 0..MAX_STACKED {
+    for _ in 0..MAX_STACKED_MOUNTS {
         if !is_mounted(target)? {
             return Ok(());
         }
@@ -168,7 +168,7 @@ fn with_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>
         .filter(|name| !name.is_empty())
         .ok_or("no server specified: add addr=<host> to option o")?;
     // The name may be a fragment of the credentials in the device.
-    let display_name = if printable(device) == device { printable(&name) } else { "the server" };
+    let display_name = if redact(device) == device { redact(&name) } else { "the server" };
     data.push(format!("addr={}", resolve_host(&name, display_name)?));
     Ok(data)
 }

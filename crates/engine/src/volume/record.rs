@@ -32,7 +32,7 @@ pub fn recover(root: &Path) -> io::Result<()> {
         let Ok(name) = entry.file_name().into_string() else { continue };
         if check_name(&name).is_ok()
             && entry.file_type()?.is_dir()
-            && let Err(error) = recover_one(&entry.path(), &name)
+            && let Err(error) = recover_volume(&entry.path(), &name)
         {
             tracing::warn!(volume = name, %error, "failed to repair volume record");
         }
@@ -40,7 +40,7 @@ pub fn recover(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn recover_one(dir: &Path, name: &str) -> io::Result<()> {
+fn recover_volume(dir: &Path, name: &str) -> io::Result<()> {
     let file = dir.join(RECORD_FILE);
     match read(dir) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {

@@ -128,8 +128,8 @@ async fn uses_requested_network_namespace() {
     let host_ns = std::fs::read_link("/proc/self/ns/net").unwrap();
     let first_line = |text: &str| text.lines().next().unwrap_or_default().to_owned();
     let (_, host) = node.run_to_exit(spec(NetworkMode::Host)).await;
-    let rest = "nameserver 127.0.0.11\n10.0.0.9\tother\n";
-    assert_eq!(host, format!("{}\n{rest}", host_ns.display()));
+    let dns_and_hosts = "nameserver 127.0.0.11\n10.0.0.9\tother\n";
+    assert_eq!(host, format!("{}\n{dns_and_hosts}", host_ns.display()));
     let other = node.run(sh("sleep 1000")).await;
     let pid = node.engine.inspect(&other.id).unwrap().pid.unwrap();
     let path = std::path::PathBuf::from(format!("/proc/{pid}/ns/net"));

@@ -123,7 +123,7 @@ async fn rejects_image_with_symlinked_system_dir() {
         symlink(&host, layer.join("dev")).unwrap();
         fs::create_dir_all(layer.join(host.strip_prefix("/").unwrap())).unwrap();
     });
-    let error = node.engine.create_on(sh("true"), rootfs).await.unwrap_err().to_string();
+    let error = node.engine.create_with_rootfs(sh("true"), rootfs).await.unwrap_err().to_string();
     assert!(error.ends_with("/dev in the image must be a directory"), "{error}");
     assert_untouched(&host);
     node.clear().await;
@@ -135,7 +135,7 @@ async fn rejects_volume_on_system_dir() {
     let mut rootfs = image_with(&node, |layer| symlink("/dev", layer.join("devices")).unwrap());
     for target in ["/dev", "/devices", "/proc", "/proc/sys", "/"] {
         rootfs.config.volumes = [(target.to_owned(), Default::default())].into();
-        let result = node.engine.create_on(sh("true"), rootfs.clone()).await;
+        let result = node.engine.create_with_rootfs(sh("true"), rootfs.clone()).await;
         let error = result.unwrap_err().to_string();
         assert!(error.contains(&format!("on {target}: ")), "{error}");
     }
@@ -187,21 +187,22 @@ async fn mount_errors_describe_conflict() {
     ];
     for (mounts, expected) in cases {
         let spec = ContainerSpec { mounts, ..sh("true") };
-        let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();
+        let error =
+            node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err().to_string();
         assert!(error.ends_with(&format!("cannot mount {expected}")), "{error}");
     }
     let spec = ContainerSpec { workdir: Some("/etc/group".to_owned()), ..sh("true") };
-    let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();
+    let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.ends_with("working directory /etc/group is not a directory"), "{error}");
     let sysctls = [("net.foo.bar".to_owned(), "1".to_owned())].into();
     let spec = ContainerSpec { sysctls, ..sh("true") };
-    let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err().to_string();
+    let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.ends_with("sysctl net.foo.bar does not exist on this node"), "{error}");
     node.clear().await;
 }
 
 /// Set when the test binary runs inside a container.
-const PROBE: &str = "SWARM_ENGINE_TEST_SOCKETS";
+const PROBE_ENV: &str = "SWARM_ENGINE_TEST_SOCKETS";
 
 /// Creates a socket with the legacy 32-bit `socketcall` system call and returns the raw result.
 #[cfg(target_arch = "x86_64")]
@@ -242,7 +243,7 @@ fn probe(script: &str, name: &str) -> ContainerSpec {
     let exe = std::env::current_exe().unwrap();
     ContainerSpec {
         mounts: libraries.into_iter().chain([bind(&exe, "/probe")]).collect(),
-        env: vec![format!("{PROBE}=1")],
+        env: vec![format!("{PROBE_ENV}=1")],
         cap_drop: vec!["NET_RAW".to_owned()],
         ..sh(&format!("{script} /probe escape::{name} --exact --nocapture"))
     }
@@ -251,7 +252,7 @@ fn probe(script: &str, name: &str) -> ContainerSpec {
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
 async fn socketcall_allows_only_default_families() {
-    if std::env::var_os(PROBE).is_some() {
+    if std::env::var_os(PROBE_ENV).is_some() {
         let families =
             [libc::AF_INET, libc::AF_UNIX, libc::AF_ALG, libc::AF_VSOCK, libc::AF_PACKET];
         let results = families.map(|family| socketcall(family as u32).min(0));
@@ -273,7 +274,7 @@ async fn socketcall_allows_only_default_families() {
 #[cfg(target_arch = "x86_64")]
 #[tokio::test]
 async fn concurrent_socketcalls_use_one_helper_process() {
-    if std::env::var_os(PROBE).is_some() {
+    if std::env::var_os(PROBE_ENV).is_some() {
         let open_sockets = || {
             println!("opening");
             loop {

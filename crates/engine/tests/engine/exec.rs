@@ -18,7 +18,7 @@ const TERMINAL: Streams = Streams {
 };
 
 /// Environment variable with the number of short-lived commands to run. Higher values detect rare output loss.
-const RUNS: &str = "SWARM_ENGINE_TEST_RUNS";
+const RUNS_ENV: &str = "SWARM_ENGINE_TEST_RUNS";
 
 /// Returns a command that runs a shell script as `user`.
 pub fn command(script: &str, user: Option<&str>) -> Command {
@@ -157,8 +157,8 @@ async fn exec_tty_has_name_size_and_signals() {
     read_until(&mut session, "\nready").await;
     input.write(b"\x03").await;
     input.write(b"echo $((40 + 2)); exit 5\n").await;
-    let (code, rest, _) = finish(session).await;
-    assert!(code == 5 && rest.contains("\n42\r\n"), "{code} {rest:?}");
+    let (code, output, _) = finish(session).await;
+    assert!(code == 5 && output.contains("\n42\r\n"), "{code} {output:?}");
     node.clear().await;
 }
 
@@ -186,7 +186,7 @@ async fn invalid_command_fails_with_shell_exit_code() {
 async fn short_lived_exec_loses_no_output() {
     let Some(node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
-    let runs = std::env::var(RUNS).map_or(20, |runs| runs.parse().unwrap());
+    let runs = std::env::var(RUNS_ENV).map_or(20, |runs| runs.parse().unwrap());
     for number in 0..runs {
         let script = format!("echo out {number}; echo err {number} >&2");
         let (stdout, stderr) = (format!("out {number}"), format!("err {number}"));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use swarm_engine::wire::READ_ONLY;
+use swarm_engine::wire::EXIT_READ_ONLY;
 use swarm_engine::{Container, ContainerSpec, FileAction, FileInfo};
 
 use crate::canary::Canary;
@@ -137,7 +137,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     let container = node.create(spec).await;
     let (session, mut input) =
         node.engine.open_files(&container.id, unpack_in("/v")).await.unwrap();
-    let confined = || {
+    let find_confined_process = || {
         let pids = fs::read_to_string(node.cgroups().first()?.join("cgroup.procs")).ok()?;
         let process = format!("/proc/{}", pids.lines().next()?);
         let status = fs::read_to_string(format!("{process}/status")).ok()?;
@@ -146,7 +146,7 @@ async fn offline_copy_helper_is_confined_and_removes_cgroup() {
     };
     let poll = tokio::time::timeout(DEADLINE, async {
         loop {
-            match confined() {
+            match find_confined_process() {
                 Some(process) => break process,
                 None => tokio::time::sleep(Duration::from_millis(10)).await,
             }
@@ -193,7 +193,7 @@ async fn volume_symlink_cannot_write_to_read_only_root() {
         }
         let (code, _, errors) =
             node.run_file_action(&container, unpack_in("/v/out/"), &archive).await;
-        assert_eq!(code, READ_ONLY, "{errors}");
+        assert_eq!(code, EXIT_READ_ONLY, "{errors}");
         assert!(errors.contains("container rootfs is marked read-only"), "{errors}");
         assert_eq!(node.run_file_action(&container, unpack_in("/v"), &archive).await.0, 0);
     }

@@ -78,9 +78,9 @@ enum Call {
 fn cases() -> impl Strategy<Value = Case> {
     let link = |probability| weighted(probability, select(LINK_TARGETS));
     // An escape requires a specific combination of links, which uniform choices would almost never produce.
-    let often = |target| prop_oneof![Just(Some(target)), link(0.8)];
+    let biased_link = |target| prop_oneof![Just(Some(target)), link(0.8)];
     let source = prop_oneof![
-        8 => [often("/"), often("$C")].prop_map(Source::Volume),
+        8 => [biased_link("/"), biased_link("$C")].prop_map(Source::Volume),
         1 => Just(Source::Tmpfs),
         1 => Just(Source::Secret),
     ];
@@ -207,7 +207,7 @@ impl Fixture {
     async fn run(&self, case: &Case) {
         let (node, (spec, paths)) = (&self.node, self.spec(case).await);
         // The engine may reject a case, as long as the canary is not accessed.
-        if let Ok(container) = node.engine.create_on(spec, self.image(case)).await {
+        if let Ok(container) = node.engine.create_with_rootfs(spec, self.image(case)).await {
             if node.engine.start(&container.id).await.is_ok() {
                 self.started.set(self.started.get() + 1);
                 node.wait_for_output(&container, "done").await;

@@ -76,7 +76,7 @@ async fn rejects_duplicate_name() {
     let Some(node) = node().await else { return };
     let spec = ContainerSpec { name: "web".to_owned(), ..sh("true") };
     let first = node.create(spec.clone()).await;
-    let error = node.engine.create_on(spec.clone(), node.rootfs()).await.unwrap_err();
+    let error = node.engine.create_with_rootfs(spec.clone(), node.rootfs()).await.unwrap_err();
     assert!(matches!(error, EngineError::AlreadyExists { ref id, .. } if *id == first.id));
     node.engine.remove("web", RemoveVolumes::Keep).await.unwrap();
     node.create(spec).await;
@@ -91,10 +91,11 @@ async fn failed_create_reports_error_and_cleans_up() {
         cmd: vec![command.to_owned()],
         ..ContainerSpec::default()
     };
-    let missing = node.engine.create_on(run("foo"), node.rootfs()).await.unwrap_err();
+    let missing = node.engine.create_with_rootfs(run("foo"), node.rootfs()).await.unwrap_err();
     let expected = "container c1: executable file not found in $PATH: \"foo\"";
     assert_eq!((missing.to_string().as_str(), missing.exit_code()), (expected, Some(127)));
-    let denied = node.engine.create_on(run("/etc/passwd"), node.rootfs()).await.unwrap_err();
+    let denied =
+        node.engine.create_with_rootfs(run("/etc/passwd"), node.rootfs()).await.unwrap_err();
     let expected = "container c1: permission denied: \"/etc/passwd\"";
     assert_eq!((denied.to_string().as_str(), denied.exit_code()), (expected, Some(126)));
     assert!(node.engine.list().is_empty());

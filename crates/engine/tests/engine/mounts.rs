@@ -17,8 +17,8 @@ use crate::userns::{Network, bind, volume};
 impl Node {
     /// Creates a volume and returns its directory.
     pub async fn new_volume(&self, name: &str) -> PathBuf {
-        let created = self.engine.volumes().create(name, "local", BTreeMap::new(), BTreeMap::new());
-        created.await.unwrap().mountpoint
+        let result = self.engine.volumes().create(name, "local", BTreeMap::new(), BTreeMap::new());
+        result.await.unwrap().mountpoint
     }
 
     /// Returns the test image with a new top layer, and the directory of that layer.
@@ -42,9 +42,9 @@ async fn volume_under_dev_cannot_redirect_mount_to_root() {
     let mounts = vec![volume("a", "/dev/shm/a"), volume("b", "/dev/shm/a/r")];
     let spec = ContainerSpec { mounts, ..sh("true") };
     for spec in [spec.clone(), network.with_userns(spec)] {
-        let created = node.engine.create_on(spec, node.rootfs()).await;
+        let result = node.engine.create_with_rootfs(spec, node.rootfs()).await;
         canary.assert_untouched();
-        let error = created.unwrap_err().to_string();
+        let error = result.unwrap_err().to_string();
         assert!(error.ends_with("the target resolves to the root directory"), "{error}");
     }
     node.clear().await;
@@ -63,9 +63,9 @@ async fn image_volumes_cannot_reach_host_through_sysfs() {
     symlink("/", layer.join("sys/devices/virtual/net/lo/r")).unwrap();
     symlink(&canary.directory, layer.join("sys/class/net/lo/r/dev")).unwrap();
     canary.mirror_in(&layer.join("sys/class/net/lo/r"));
-    let created = node.engine.create_on(sh("true"), rootfs).await;
+    let result = node.engine.create_with_rootfs(sh("true"), rootfs).await;
     canary.assert_untouched();
-    let error = created.unwrap_err().to_string();
+    let error = result.unwrap_err().to_string();
     assert!(error.ends_with("the target resolves to the root directory"), "{error}");
     node.clear().await;
 }
@@ -86,7 +86,7 @@ async fn leaked_descriptor_cannot_execute_host_binary() {
         cmd: ["busybox", "echo", "host"].map(str::to_owned).to_vec(),
         ..ContainerSpec::default()
     };
-    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
     node.wait(&container).await;
     assert_eq!(node.output(&container).await, "image\n");
@@ -136,9 +136,9 @@ async fn image_cannot_mount_on_host_through_shared_bind() {
     let spec = ContainerSpec { mounts: vec![Mount { target: "/a".into(), kind }], ..sh("true") };
     for (declared, is_allowed) in [("/a/etc", true), ("/link", false)] {
         rootfs.config.volumes = [(declared.to_owned(), Default::default())].into();
-        let created = node.engine.create_on(spec.clone(), rootfs.clone()).await;
+        let result = node.engine.create_with_rootfs(spec.clone(), rootfs.clone()).await;
         assert_eq!(fs::read_to_string(shared.0.join("etc/file")).unwrap(), "host");
-        assert_eq!(created.is_ok(), is_allowed, "{created:?}");
+        assert_eq!(result.is_ok(), is_allowed, "{result:?}");
     }
     node.clear().await;
 }
@@ -174,8 +174,11 @@ async fn volumes_are_nodev_by_default() {
     let script = "for v in named memory bound devices cache declared; do \
                 mknod /$v/$v c 1 5 || echo failed; \
                 head -c 1 /$v/$v > /dev/null 2>&1 && echo $v; done";
-    let container =
-        node.engine.create_on(ContainerSpec { mounts, ..sh(script) }, rootfs).await.unwrap();
+    let container = node
+        .engine
+        .create_with_rootfs(ContainerSpec { mounts, ..sh(script) }, rootfs)
+        .await
+        .unwrap();
     node.engine.start(&container.id).await.unwrap();
     node.wait(&container).await;
     assert_eq!(node.output(&container).await, "devices\n");
@@ -183,7 +186,7 @@ async fn volumes_are_nodev_by_default() {
 }
 
 /// Lists each system mount with its filesystem type and `ro` or `rw`, then checks the devices.
-const INSPECT: &str = "\
+const INSPECT_SCRIPT: &str = "\
     while read source target type options rest; do case $target in \
     /proc|/dev|/dev/pts|/dev/mqueue|/dev/shm|/sys|/proc/sys|/sys/firmware) \
     echo $target $type ${options%%,*};; esac; done < /proc/mounts; \
@@ -203,13 +206,13 @@ async fn system_mounts_are_restricted_unless_privileged() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let restricted = system_mounts("ro") + "/proc/sys proc ro\n/sys/firmware tmpfs ro\n4096\n";
-    assert_eq!(node.run_to_exit(sh(INSPECT)).await.1, restricted);
-    assert_eq!(node.run_to_exit(network.with_userns(sh(INSPECT))).await.1, restricted);
+    assert_eq!(node.run_to_exit(sh(INSPECT_SCRIPT)).await.1, restricted);
+    assert_eq!(node.run_to_exit(network.with_userns(sh(INSPECT_SCRIPT))).await.1, restricted);
     assert_eq!(
-        node.run_to_exit(ContainerSpec { read_only: true, ..sh(INSPECT) }).await.1,
+        node.run_to_exit(ContainerSpec { read_only: true, ..sh(INSPECT_SCRIPT) }).await.1,
         restricted
     );
-    let script = format!("{INSPECT}; [ -c /dev/kmsg ] && echo kmsg");
+    let script = format!("{INSPECT_SCRIPT}; [ -c /dev/kmsg ] && echo kmsg");
     let privileged = ContainerSpec { privileged: true, ..sh(&script) };
     assert_eq!(node.run_to_exit(privileged).await.1, system_mounts("rw") + "4096\nkmsg\n");
     let script =
@@ -261,11 +264,13 @@ async fn sets_up_devices_console_and_sysctls() {
         assert_eq!(node.run_to_exit(spec).await.1.replace('\r', ""), "3\nconsole\n4321\n");
     }
     let outside = ContainerSpec { devices: vec![device("/dev/../etc/zero")], ..sh("true") };
-    let error = node.engine.create_on(outside, node.rootfs()).await.unwrap_err().to_string();
+    let error =
+        node.engine.create_with_rootfs(outside, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.ends_with("path must be under /dev"), "{error}");
     let sysctls = [("kernel.panic".to_owned(), "invalid".to_owned())].into();
     let global = ContainerSpec { sysctls, ..sh("true") };
-    let error = node.engine.create_on(global, node.rootfs()).await.unwrap_err().to_string();
+    let error =
+        node.engine.create_with_rootfs(global, node.rootfs()).await.unwrap_err().to_string();
     assert!(error.contains("kernel.panic") && error.contains("namespace"), "{error}");
     node.clear().await;
 }
@@ -290,7 +295,7 @@ async fn image_cannot_displace_masks_or_read_only_mounts() {
         hidden: vec![host.join("hidden")],
         ..sh("touch /real/config/new 2>/dev/null; find /real -type f")
     };
-    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
     node.wait(&container).await;
     assert_eq!(node.output(&container).await, "/real/config/file\n");

@@ -74,7 +74,7 @@ impl Node {
     }
 
     pub async fn create(&self, spec: ContainerSpec) -> Container {
-        self.engine.create_on(spec, self.rootfs()).await.unwrap()
+        self.engine.create_with_rootfs(spec, self.rootfs()).await.unwrap()
     }
 
     /// Creates and starts a container.

@@ -15,7 +15,7 @@ async fn power_loss_preserves_existing_containers() {
     let old = node.run(sh("exit 3")).await;
     node.wait(&old).await;
     let containers = node.config.root.join("containers");
-    let cuts = PowerCutRecorder::record(&containers, &node.dir().join("cuts"));
+    let recorder = PowerCutRecorder::record(&containers, &node.dir().join("cuts"));
     // Restart one container and create another.
     node.engine.start(&old.id).await.unwrap();
     node.wait(&old).await;
@@ -23,7 +23,7 @@ async fn power_loss_preserves_existing_containers() {
     node.wait(&new).await;
 
     let mut counts = Vec::new();
-    for copy in cuts.finish().unwrap() {
+    for copy in recorder.finish().unwrap() {
         node.lose_power(&copy);
         node.reopen().await;
         let containers = node.engine.list();

@@ -118,7 +118,7 @@ async fn helper_daemon() {
     let script = "echo before; while [ ! -e /go ]; do sleep 0.05; done; echo after; exit 6";
     let layers = vec![dir.join("layer")];
     let rootfs = swarm_engine::Rootfs { layers, ..node.rootfs() };
-    let container = engine.create_on(sh(script), rootfs).await.unwrap();
+    let container = engine.create_with_rootfs(sh(script), rootfs).await.unwrap();
     engine.start(&container.id).await.unwrap();
     std::fs::write(dir.join("partial"), &container.id).unwrap();
     std::fs::rename(dir.join("partial"), dir.join("ready")).unwrap();

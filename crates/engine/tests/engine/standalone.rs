@@ -17,7 +17,7 @@ pub fn standalone_sh(script: &str) -> ContainerSpec {
 }
 
 /// Environment variable with the number of short-lived containers to run. Higher values detect rare output loss.
-const RUNS: &str = "SWARM_ENGINE_TEST_RUNS";
+const RUNS_ENV: &str = "SWARM_ENGINE_TEST_RUNS";
 
 impl Node {
     async fn attach(&self, container: &Container) -> Attachment {
@@ -37,21 +37,21 @@ async fn read_all(mut output: Output) -> (String, String) {
     (String::from_utf8(out).unwrap(), String::from_utf8(errors).unwrap())
 }
 
-async fn started(attachment: Attachment) -> (Output, SessionInput) {
+async fn wait_for_start(attachment: Attachment) -> (Output, SessionInput) {
     timeout(DEADLINE, attachment.started()).await.expect("timed out waiting for start").unwrap()
 }
 
 #[tokio::test]
 async fn attach_before_start_receives_all_output() {
     let Some(node) = node().await else { return };
-    let runs = std::env::var(RUNS).map_or(10, |runs| runs.parse().unwrap());
+    let runs = std::env::var(RUNS_ENV).map_or(10, |runs| runs.parse().unwrap());
     for number in 0..runs {
         for tty in [false, true] {
             let script = format!("echo out {number}; echo err {number} >&2");
             let container = node.create(ContainerSpec { tty, ..standalone_sh(&script) }).await;
             let attachment = node.attach(&container).await;
             node.engine.start(&container.id).await.unwrap();
-            let received = read_all(started(attachment).await.0).await;
+            let received = read_all(wait_for_start(attachment).await.0).await;
             let (stdout, stderr) = (format!("out {number}"), format!("err {number}"));
             if tty {
                 assert_eq!(received, (format!("{stdout}\r\n{stderr}\r\n"), String::new()));
@@ -70,7 +70,7 @@ async fn attached_stdin_delivers_data_and_eof() {
     let container = node.create(spec).await;
     let attachment = node.attach(&container).await;
     node.engine.start(&container.id).await.unwrap();
-    let (output, mut input) = started(attachment).await;
+    let (output, mut input) = wait_for_start(attachment).await;
     let long = "0123456789abcdef".repeat(1 << 14);
     input.write(long.as_bytes()).await;
     input.close();
@@ -85,7 +85,7 @@ async fn slow_reader_loses_no_output_and_does_not_block() {
     let container = node.create(standalone_sh("seq 1000000")).await;
     let attachment = node.attach(&container).await;
     node.engine.start(&container.id).await.unwrap();
-    let (output, _input) = started(attachment).await;
+    let (output, _input) = wait_for_start(attachment).await;
     // The container exits even though its output has not been read.
     assert_eq!(node.wait(&container).await.code, 0);
     let received = read_all(output).await.0;
@@ -104,7 +104,7 @@ async fn main_process_tty_has_name_size_and_signals() {
         let container = node.create(spec).await;
         let attachment = node.attach(&container).await;
         node.engine.start(&container.id).await.unwrap();
-        let (mut output, mut input) = started(attachment).await;
+        let (mut output, mut input) = wait_for_start(attachment).await;
         let mut received = String::new();
         while !received.contains("24 80\r\n") {
             received += std::str::from_utf8(&output.next().await.unwrap().1).unwrap();

@@ -64,7 +64,8 @@ async fn volume_filesystem_is_mounted_while_in_use() {
     assert!(is_mounted());
     node.clear().await;
     assert!(!is_mounted());
-    let error = node.engine.create_on(spec("true", "nosuchfs"), node.rootfs()).await.unwrap_err();
+    let error =
+        node.engine.create_with_rootfs(spec("true", "nosuchfs"), node.rootfs()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "cannot mount volume fast: filesystem type nosuchfs is not supported by this node's kernel"
@@ -78,7 +79,7 @@ async fn rejects_options_for_volume_with_local_data() {
     let spec = |mount| ContainerSpec { mounts: vec![mount], ..sh("true") };
     node.run_to_exit(spec(volume("mine", "/data"))).await;
     let other = volume_with_options("mine", &[("type", "tmpfs"), ("device", "tmpfs")]);
-    let error = node.engine.create_on(spec(other), node.rootfs()).await.unwrap_err();
+    let error = node.engine.create_with_rootfs(spec(other), node.rootfs()).await.unwrap_err();
     assert!(error.to_string().contains("already exists on this node with local data"), "{error}");
     node.clear().await;
     node.engine.volumes().remove("mine").await.unwrap();
@@ -116,7 +117,7 @@ async fn bind_mount_honors_read_only_and_requires_source() {
     assert_eq!(node.run_to_exit(spec).await.1, "bound\n");
     let missing = dir.path().join("missing");
     let spec = ContainerSpec { mounts: vec![bind(&missing)], ..sh("true") };
-    let error = node.engine.create_on(spec, node.rootfs()).await.unwrap_err();
+    let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err();
     let expected = format!("bind source path does not exist: {}", missing.display());
     assert_eq!(error.to_string(), expected);
     node.clear().await;
@@ -168,16 +169,19 @@ async fn secrets_are_read_only_and_never_on_disk() {
     node.wait_for_output(&container, &marker.len().to_string()).await;
     let expected = format!("33:34:400\n1\n{}\n", marker.len());
     assert_eq!(node.output(&container).await, expected);
-    assert!(!contains(&node.config.root, marker.as_bytes()), "a secret is on disk");
-    assert!(!contains(&node.config.run_dir, marker.as_bytes()), "a secret is in the run directory");
+    assert!(!dir_contains_bytes(&node.config.root, marker.as_bytes()), "a secret is on disk");
+    assert!(
+        !dir_contains_bytes(&node.config.run_dir, marker.as_bytes()),
+        "a secret is in the run directory"
+    );
     node.clear().await;
 }
 
-fn contains(dir: &std::path::Path, needle: &[u8]) -> bool {
+fn dir_contains_bytes(dir: &std::path::Path, needle: &[u8]) -> bool {
     std::fs::read_dir(dir).unwrap().flatten().any(|entry| {
         let kind = entry.file_type().unwrap();
         if kind.is_dir() {
-            return contains(&entry.path(), needle);
+            return dir_contains_bytes(&entry.path(), needle);
         }
         let text = if kind.is_file() { std::fs::read(entry.path()).unwrap() } else { Vec::new() };
         text.windows(needle.len()).any(|window| window == needle)

@@ -204,7 +204,8 @@ async fn reports_unmapped_file_owner() {
         [("data/sub/file", 70_000, 0, "user 70000"), ("data", 0, 1_000_000, "group 1000000")]
     {
         chown(layer.join(path), Some(uid), Some(gid)).unwrap();
-        let result = node.engine.create_on(network.with_userns(spec.clone()), rootfs.clone()).await;
+        let result =
+            node.engine.create_with_rootfs(network.with_userns(spec.clone()), rootfs.clone()).await;
         let error = result.unwrap_err();
         assert!(matches!(error, EngineError::Shim { .. }), "{error:?}");
         let expected = format!(
@@ -215,12 +216,14 @@ async fn reports_unmapped_file_owner() {
         chown(layer.join(path), Some(0), Some(0)).unwrap();
     }
     let spec_for = |user: &str| ContainerSpec { user: Some(user.to_owned()), ..sh("true") };
-    let result =
-        node.engine.create_on(network.with_userns(spec_for("1000830000")), node.rootfs()).await;
+    let result = node
+        .engine
+        .create_with_rootfs(network.with_userns(spec_for("1000830000")), node.rootfs())
+        .await;
     let error = result.unwrap_err().to_string();
     assert!(error.contains("user 1000830000:0 requires ID 1000830000, but"), "{error}");
     chown(layer.join("data/sub/file"), Some(70_000), None).unwrap();
-    let container = node.engine.create_on(spec, rootfs).await.unwrap();
+    let container = node.engine.create_with_rootfs(spec, rootfs).await.unwrap();
     node.engine.start(&container.id).await.unwrap();
     node.wait(&container).await;
     assert_eq!(node.output(&container).await, "70000\n");
@@ -250,7 +253,7 @@ impl Drop for Ramfs {
 async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
     let name = "same".to_owned();
     let spec = ContainerSpec { name, ..spec };
-    let error = node.engine.create_on(spec.clone(), node.rootfs()).await.unwrap_err();
+    let error = node.engine.create_with_rootfs(spec.clone(), node.rootfs()).await.unwrap_err();
     assert!(matches!(error, EngineError::UserNamespace { .. }), "{error}");
     assert!(error.to_string().contains(reason), "{error}");
     let plain = ContainerSpec { users: None, network: NetworkMode::None, ..spec };
@@ -259,7 +262,7 @@ async fn assert_rejected(node: &Node, spec: ContainerSpec, reason: &str) {
 }
 
 #[tokio::test]
-async fn reports_why_userns_is_unavailable() {
+async fn reports_reason_for_unavailable_userns() {
     let Some(node) = node().await else { return };
     let network = Network::new();
     let on_host = ContainerSpec { users: Some(BASE_ID), ..sh("true") };

@@ -140,13 +140,13 @@ fn starts_all_daemons_and_cleans_up() {
     let status = lab.status().unwrap();
     let names: Vec<_> = status.iter().map(|s| (s.host.name.as_str(), s.host.role)).collect();
     assert_eq!(names, [("m1", Role::Manager), ("m2", Role::Manager), ("w1", Role::Worker)]);
-    assert!(status.iter().all(|s| matches!(s.state, HostState::Running(_)) && !s.cut));
+    assert!(status.iter().all(|s| matches!(s.state, HostState::Running(_)) && !s.is_link_down));
     let pids: Vec<i32> =
         ["m1", "m2", "w1"].iter().flat_map(|host| [lab.pid(host), lab.child(host)]).collect();
     assert_eq!(pids.iter().collect::<BTreeSet<_>>().len(), 6);
 
     let log = fs::read_to_string(lab.log("m2").unwrap()).unwrap();
-    let address = lab.nodes()[1].address;
+    let address = lab.hosts()[1].address;
     for part in [
         "--run-dir /run/swarmd".to_owned(),
         format!("--listen-addr {address}:2377 --advertise-addr {address}"),
@@ -176,7 +176,7 @@ fn host_has_private_hostname_run_dir_and_resolver() {
     run(&["touch", "/run/only-in-m1"]);
     assert!(!Path::new("/run/only-in-m1").exists());
     assert!(!run(&["cat", "/etc/resolv.conf"]).contains("nameserver"));
-    let worker = lab.nodes()[1].address.to_string();
+    let worker = lab.hosts()[1].address.to_string();
     assert!(run(&["getent", "hosts", "w1"]).starts_with(&worker));
     assert_eq!(run(&["ls", "/sys/fs/cgroup"]), {
         let output = Command::new("ls").arg("/sys/fs/cgroup").output().unwrap();
@@ -189,7 +189,7 @@ fn host_has_private_hostname_run_dir_and_resolver() {
     );
 
     run(&["touch", "/run/swarmd/swarmd.sock"]);
-    let url = lab.env("m1").unwrap();
+    let url = lab.socket_url("m1").unwrap();
     assert!(Path::new(url.strip_prefix("unix://").unwrap()).exists(), "{url}");
     let error = lab.exec("m9", &["true"]).unwrap_err().to_string();
     assert!(
@@ -233,7 +233,7 @@ fn cut_host_is_unreachable_until_healed() {
     assert!(lab.machine_reaches("m1") && lab.reaches("m1", "m2") && lab.reaches("w1", "m1"));
 
     lab.cut("m1").unwrap();
-    assert!(lab.status().unwrap()[0].cut);
+    assert!(lab.status().unwrap()[0].is_link_down);
     assert!(!lab.reaches("m2", "m1") && !lab.reaches("m1", "m2") && !lab.machine_reaches("m1"));
     assert!(lab.reaches("m2", "w1"));
 
@@ -322,7 +322,7 @@ fn up_recovers_after_reboot() {
     );
     network::remove_machine_link(&lab.layout).unwrap();
     assert!(mounts::unmount_under(lab.dir()).unwrap().is_empty());
-    assert!(lab.status().unwrap().iter().all(|s| s.state == HostState::Down && s.cut));
+    assert!(lab.status().unwrap().iter().all(|s| s.state == HostState::Down && s.is_link_down));
     let error = lab.start("m1").unwrap_err().to_string();
     assert_eq!(error, "host m1 in lab \"phoenix\" is down: start the lab again");
 

@@ -68,7 +68,7 @@ impl Recorder {
             source_addr: remote
                 .map(|remote| remote.ip().to_canonical().to_string())
                 .unwrap_or_default(),
-            action: action(request.uri().path()),
+            action: action_name(request.uri().path()),
             outcome: UNKNOWN.into(),
             ..origin
         };
@@ -94,13 +94,13 @@ impl Recorder {
 }
 
 /// Returns the method name of `path` in snake case, such as `create_service`.
-fn action(path: &str) -> String {
+fn action_name(path: &str) -> String {
     let mut action = String::new();
-    for letter in path.rsplit('/').next().unwrap_or_default().chars() {
-        if letter.is_ascii_uppercase() && !action.is_empty() {
+    for ch in path.rsplit('/').next().unwrap_or_default().chars() {
+        if ch.is_ascii_uppercase() && !action.is_empty() {
             action.push('_');
         }
-        action.push(letter.to_ascii_lowercase());
+        action.push(ch.to_ascii_lowercase());
     }
     action
 }

@@ -72,8 +72,8 @@ impl AttachmentService {
         if connector.is_none() {
             let view = self.store.view();
             // Reading all tasks would block the runtime.
-            let read = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
-            *connector = Some(read.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
+            let result = tokio::task::spawn_blocking(move || Connector::new(&view)).await;
+            *connector = Some(result.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
         }
         let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
         let apply = |tx: &mut Transaction| sync_attachments(tx, connector, node_id, &request);

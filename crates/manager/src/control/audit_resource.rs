@@ -14,7 +14,7 @@ const MAX_LISTED_SERVICES: usize = 20;
 macro_rules! subjects {
     ($view:ident; $($request:ident($binding:ident) => $object:expr;)*) => {
         /// Returns the resource kind and name, or `None` if the request is not audited.
-        pub fn of(request: &dyn Any, $view: &View) -> Option<String> {
+        pub fn describe(request: &dyn Any, $view: &View) -> Option<String> {
             $(if let Some($binding) = request.downcast_ref::<$request>() {
                 return Some($object);
             })*
@@ -37,13 +37,13 @@ subjects! { view;
     SetRegistryRequest(_request) => "registry".into();
     SetStackQuotaRequest(request) => stack_quota::subject(&request.stack);
     RemoveStackQuotaRequest(request) => stack_quota::subject(&request.stack);
-    UpdateNodeRequest(request) => node(view, &request.node_id);
-    RemoveNodeRequest(request) => node(view, &request.node);
+    UpdateNodeRequest(request) => describe_node(view, &request.node_id);
+    RemoveNodeRequest(request) => describe_node(view, &request.node);
     CreateServiceRequest(request) =>
         describe_new::<Service>(request.spec.as_ref().map(ServiceSpec::name));
     UpdateServiceRequest(request) => describe_existing::<Service>(view, &request.service_id);
     RemoveServiceRequest(request) => describe_existing::<Service>(view, &request.service);
-    BatchUpdateServicesRequest(request) => services(view, request);
+    BatchUpdateServicesRequest(request) => describe_services(view, request);
     ConnectTaskRequest(request) => format!("task {}", request.task);
     DisconnectTaskRequest(request) => format!("task {}", request.task);
     RebalanceRequest(_request) => "cluster".into();
@@ -74,11 +74,11 @@ fn describe_existing<T: Stored>(view: &View, reference: &str) -> String {
     format!("{} {}", T::NOUN, name.unwrap_or(reference))
 }
 
-fn node(view: &View, reference: &str) -> String {
+fn describe_node(view: &View, reference: &str) -> String {
     format!("node {}", view.resolve::<Node>(reference).map_or(reference, Node::hostname))
 }
 
-fn services(view: &View, request: &BatchUpdateServicesRequest) -> String {
+fn describe_services(view: &View, request: &BatchUpdateServicesRequest) -> String {
     let created = request.creations.iter().filter_map(|request| request.spec.as_ref());
     let created = created.map(|spec| spec.name().to_owned());
     let updated = request.updates.iter().map(|request| &request.service_id);
@@ -113,10 +113,10 @@ mod tests {
     fn describes_request_target() {
         let view = View::default();
         let remove = RemoveServiceRequest { service: "web".into() };
-        assert_eq!(of(&remove, &view).unwrap(), "service web");
+        assert_eq!(describe(&remove, &view).unwrap(), "service web");
         let removals = vec![remove; MAX_LISTED_SERVICES + 2];
         let change = BatchUpdateServicesRequest { removals, ..Default::default() };
-        assert!(of(&change, &view).unwrap().ends_with("web and 2 more"));
-        assert_eq!(of(&GetClusterRequest {}, &view), None);
+        assert!(describe(&change, &view).unwrap().ends_with("web and 2 more"));
+        assert_eq!(describe(&GetClusterRequest {}, &view), None);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use crate::error::ApiError;
-use crate::raft::discovery::cause;
+use crate::raft::discovery::status_cause;
 use crate::raft::managers::Managers;
 
 /// Maximum number of concurrent probes. Each node listens on its interfaces during a probe.
@@ -87,7 +87,7 @@ impl DiagnosticsService {
         let request = ProbeNetworkRequest { network_id: network_id.to_owned(), refresh };
         match timeout(PROBE_TIMEOUT, PeerClient::new(channel).probe_network(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner().probe_result),
-            Ok(Err(status)) => Err(cause(&status)),
+            Ok(Err(status)) => Err(status_cause(&status)),
             Err(_) => Err(format!("no response within {} s", PROBE_TIMEOUT.as_secs())),
         }
     }

@@ -63,7 +63,7 @@ fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
     let is_retrying =
         |task: &&Task| task.consecutive_failures > 0 && task.state() < TaskState::Running;
     let slots: BTreeSet<String> = tasks.iter().filter(is_retrying).map(Task::slot_name).collect();
-    let failed = view.tasks_of_service(service_id).filter(|task| {
+    let failed = view.tasks_by_service(service_id).filter(|task| {
         let is_failed = matches!(task.state(), TaskState::Failed | TaskState::Rejected);
         is_failed && slots.contains(&task.slot_name())
     });
@@ -121,7 +121,7 @@ fn has_quorum_without(view: &View, node_id: &str) -> bool {
 
 /// Builds the response for a node failure that causes loss of quorum.
 fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
-    let tasks = view.tasks_of_node(node_id).filter(|t| is_live(t) && !t.is_terminal());
+    let tasks = view.tasks_by_node(node_id).filter(|t| is_live(t) && !t.is_terminal());
     let slot = |task: &Task| SimulatedSlot {
         name: task.slot_name(),
         node_before: hostname(view, node_id),
@@ -137,7 +137,7 @@ fn compare(before: &View, after: &View, affected: &Affected) -> SimulateChangeRe
     let services: Vec<String> = match affected {
         Affected::Services(ids) => ids.clone(),
         Affected::Node(id) => {
-            let mut ids: Vec<_> = before.tasks_of_node(id).map(|t| t.service_id.clone()).collect();
+            let mut ids: Vec<_> = before.tasks_by_node(id).map(|t| t.service_id.clone()).collect();
             ids.sort();
             ids.dedup();
             ids
@@ -221,7 +221,7 @@ fn current_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v T
         let failed = t.is_terminal() && t.state() != TaskState::Shutdown;
         is_live(t) || (failed && t.desired_state() < TaskState::Remove)
     };
-    let mut tasks: Vec<&Task> = view.tasks_of_service(service_id).filter(is_current).collect();
+    let mut tasks: Vec<&Task> = view.tasks_by_service(service_id).filter(is_current).collect();
     // If two tasks share a slot name, the later one in this order wins.
     tasks.sort_by_key(|t| (is_live(t), t.state() == TaskState::Running, t.created_index()));
     tasks.into_iter().map(|task| (task.slot_name(), task)).collect()

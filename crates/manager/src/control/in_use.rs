@@ -38,8 +38,8 @@ pub fn attached_containers<'v>(
     view: &'v View,
     network_id: &'v str,
 ) -> impl Iterator<Item = (&'v Node, &'v ContainerAttachment)> {
-    let all = view
-        .all::<Node>()
-        .flat_map(|node| node.container_attachments.iter().map(move |g| (node, g)));
+    let all = view.all::<Node>().flat_map(|node| {
+        node.container_attachments.iter().map(move |attachment| (node, attachment))
+    });
     all.filter(move |(_, attachment)| attachment.network_id == network_id)
 }

@@ -148,8 +148,9 @@ pub async fn remove(
 
 fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     if network.is_ingress() {
-        let user = view.all::<Service>().find(|s| s.reserved_ports().any(PortConfig::is_ingress));
-        return match user {
+        let dependent =
+            view.all::<Service>().find(|s| s.reserved_ports().any(PortConfig::is_ingress));
+        return match dependent {
             None => Ok(()),
             Some(service) => Err(ApiError::Conflict(format!(
                 "ingress network cannot be removed because service {} depends on it",

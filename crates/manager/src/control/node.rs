@@ -140,7 +140,7 @@ pub async fn remove(
         .write_once(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
             check_removable(&node, &members, request.force)?;
-            blacklist(tx, &node, now)?;
+            revoke_certificate(tx, &node, now)?;
             orphan_tasks(tx, &node.id, now)?;
             tx.remove::<Node>(&node.id)?;
             Ok(hostname::release(tx, &node)?)
@@ -197,7 +197,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
 }
 
 /// Revokes the node's certificate and prunes revocations of expired certificates.
-fn blacklist(
+fn revoke_certificate(
     tx: &mut Transaction,
     node: &Node,
     now: std::time::SystemTime,
@@ -219,7 +219,7 @@ fn orphan_tasks(
     node_id: &str,
     now: std::time::SystemTime,
 ) -> Result<(), ApiError> {
-    let tasks: Vec<Task> = tx.view().tasks_of_node(node_id).cloned().collect();
+    let tasks: Vec<Task> = tx.view().tasks_by_node(node_id).cloned().collect();
     let mut budget = Budget::new();
     for mut task in tasks.into_iter().filter(|t| !t.is_terminal()) {
         if !budget.take(task.encoded_len()) {

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::task::find;
 use crate::error::ApiError;
 use crate::identity::authorize::calling_client;
-use crate::raft::discovery::cause;
+use crate::raft::discovery::status_cause;
 use crate::raft::managers::Managers;
 
 /// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node rejects requests for
@@ -74,13 +74,13 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let channel = self.credentials.peer_channel(addr, &node.id);
         let channel = channel.map_err(|error| ApiError::Internal(error.to_string()))?;
         let first = EngineChunk { data: first.data, ..EngineChunk::default() };
-        let rest = inbound.filter_map(|message| match message {
+        let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
             // An aborted client stream must not appear as a clean half-close. The whole call is canceled instead, which
             // notifies the node.
             Err(_) => Either::Right(future::pending()),
         });
-        let mut outbound = Request::new(stream::iter([first]).chain(rest));
+        let mut outbound = Request::new(stream::iter([first]).chain(remaining));
         if let Some(client) = client {
             Impersonation { client_id: client.id, source_addr }.apply(&mut outbound)?;
         }
@@ -123,7 +123,7 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
 /// Passes errors from the node through unchanged. Maps transport errors to a code that clients do not retry.
 fn map_node_error(status: Status, describe: impl FnOnce(String) -> String) -> Status {
     match std::error::Error::source(&status) {
-        Some(_) => ApiError::Conflict(describe(cause(&status))).into(),
+        Some(_) => ApiError::Conflict(describe(status_cause(&status))).into(),
         None => status,
     }
 }
@@ -189,7 +189,7 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
 /// Returns the service's only running task, or its latest task if none is running. Fails if several are running or the
 /// service has no tasks.
 fn only_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
-    let tasks = || view.tasks_of_service(&service.id);
+    let tasks = || view.tasks_by_service(&service.id);
     let mut running: Vec<&Task> =
         tasks().filter(|task| task.should_run() && task.state() == TaskState::Running).collect();
     running.sort_by_key(|task| (task.slot, task.node_id.clone()));

@@ -19,12 +19,12 @@ pub mod update;
 mod usage;
 mod volume;
 
-use ownership::{Stacks, stack_of};
+use ownership::{Stacks, stack_name};
 use volume::ProtectedVolumes;
 
 /// Rejects a transaction that `client` may not commit. `None` is root on a node.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
-    if let Some(client) = restricted(client) {
+    if let Some(client) = restricted_client(client) {
         let (stacks, volumes) = (OnceCell::new(), OnceCell::new());
         Operator { client, view: tx.view(), stacks, volumes }.check_writes(tx)?;
         quota::check(tx)?;
@@ -37,16 +37,16 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
 /// Denies access to an object that `client` may not change, for responses that would reveal its
 /// data.
 pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
-    restricted(client).map_or(Ok(()), |client| check_access(client, object))
+    restricted_client(client).map_or(Ok(()), |client| check_access(client, object))
 }
 
 /// Returns the client unless it is an admin.
-pub fn restricted(client: Option<&ApiClient>) -> Option<&ApiClient> {
+pub fn restricted_client(client: Option<&ApiClient>) -> Option<&ApiClient> {
     client.filter(|client| client.role() != ClientRole::Admin)
 }
 
 fn check_access<T: Stored>(client: &ApiClient, object: &T) -> Result<(), ApiError> {
-    let (noun, name, stack) = (T::NOUN, object.name(), stack_of(object));
+    let (noun, name, stack) = (T::NOUN, object.name(), stack_name(object));
     if stack::is_system(object.labels()) {
         return Err(admin_only(client, &format!("{noun} {name} is a system object")));
     }
@@ -139,7 +139,7 @@ impl<'a> Operator<'a> {
         after: Option<&T>,
     ) -> Result<(), ApiError> {
         before.into_iter().chain(after).try_for_each(|object| check_access(self.client, object))?;
-        match after.filter(|after| before.map(stack_of) != Some(stack_of(*after))) {
+        match after.filter(|after| before.map(stack_name) != Some(stack_name(*after))) {
             Some(object) => self.stacks().check_name(self.view, object),
             None => Ok(()),
         }

@@ -356,7 +356,7 @@ fn roll_back(
         |reason: String| ApiError::Conflict(format!("service {} {reason}", service.name()));
     let target = match number {
         0 => service.previous_spec.clone().ok_or_else(|| "does not have a previous spec".into()),
-        _ => revision::spec(&service, number),
+        _ => revision::restore_spec(&service, number),
     };
     // Secrets or networks referenced by the target spec may have been removed.
     let target = admit(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
@@ -393,10 +393,12 @@ fn template(spec: &ServiceSpec) -> Option<(&TaskSpec, Option<&EndpointSpec>)> {
 pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
     let iteration = service.latest_run().map_or(0, |run| run.iteration);
     let mut counts = ServiceCounts::default();
-    for task in view.tasks_of_service(&service.id) {
+    for task in view.tasks_by_service(&service.id) {
         let is_desired = task.should_run();
         match task.state() {
-            TaskState::Running if is_desired && is_up(view, &task.node_id) => counts.running += 1,
+            TaskState::Running if is_desired && is_node_up(view, &task.node_id) => {
+                counts.running += 1
+            }
             TaskState::Complete if task.job_iteration == iteration => counts.completed += 1,
             _ => {}
         }
@@ -420,7 +422,7 @@ pub(super) fn counts(view: &View, service: &Service) -> ServiceCounts {
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let is_live = |t: &&Task| t.should_run() && !t.is_terminal();
-    let tasks = view.tasks_of_service(&service.id).filter(is_live);
+    let tasks = view.tasks_by_service(&service.id).filter(is_live);
     let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
     let nodes = view.all::<Node>();
     nodes
@@ -428,6 +430,6 @@ fn global_node_count(view: &View, service: &Service) -> u64 {
         .count() as u64
 }
 
-fn is_up(view: &View, node_id: &str) -> bool {
+fn is_node_up(view: &View, node_id: &str) -> bool {
     view.get::<Node>(node_id).is_none_or(|node| !node.is_down())
 }

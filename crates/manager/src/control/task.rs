@@ -32,9 +32,9 @@ pub async fn list(
     };
     // Clients poll by service or node several times per second, so use the indexes instead of scanning all tasks.
     let candidates: Box<dyn Iterator<Item = &Task>> = if !services.is_empty() {
-        Box::new(services.iter().flat_map(|service| view.tasks_of_service(service)))
+        Box::new(services.iter().flat_map(|service| view.tasks_by_service(service)))
     } else if !nodes.is_empty() {
-        Box::new(nodes.iter().flat_map(|node| view.tasks_of_node(node)))
+        Box::new(nodes.iter().flat_map(|node| view.tasks_by_node(node)))
     } else {
         Box::new(view.all::<Task>())
     };

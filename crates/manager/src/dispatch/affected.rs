@@ -7,7 +7,7 @@ use swarm_api::{Cluster, Config, ContainerAttachment, Network, Node, Secret, Ser
 use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
-use super::endpoint::{ingress, is_ready, is_routable, is_starting, networks_of};
+use super::endpoint::{ingress, is_ready, is_routable, is_starting, service_networks};
 use super::peer_list;
 use crate::dispatch::lease;
 
@@ -38,12 +38,12 @@ impl Affected {
             self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {
             let versions = [Some(service), change.old()].into_iter().flatten();
-            self.mark_service(&service.id, versions.flat_map(|s| networks_of(view, s)));
+            self.mark_service(&service.id, versions.flat_map(|s| service_networks(view, s)));
             let differs = |old: &Service| old.registry_auth != service.registry_auth;
             // Revoke a removed service's credentials immediately; later task changes no longer reference them.
             let is_removed = change.action == Action::Removed && service.registry_auth.is_some();
             if is_removed || change.old().is_some_and(differs) {
-                self.local.extend(view.tasks_of_service(&service.id).map(|t| t.node_id.clone()));
+                self.local.extend(view.tasks_by_service(&service.id).map(|t| t.node_id.clone()));
             }
         } else if let Some(node) = change.object::<Node>() {
             self.record_node(view, node, change.action, change.old());
@@ -53,11 +53,11 @@ impl Affected {
             self.all_local |= change.old().and_then(secrets) != secrets(cluster);
         } else {
             // A network pending deletion is unchanged for the tasks still attached to it.
-            let network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
+            let is_network = change.object::<Network>().is_some_and(|n| !n.pending_delete);
             let is_file =
                 change.object::<Secret>().is_some() || change.object::<Config>().is_some();
             // Newly created objects are not in use yet.
-            self.all_local |= (network || is_file) && change.action == Action::Updated;
+            self.all_local |= (is_network || is_file) && change.action == Action::Updated;
         }
     }
 
@@ -116,7 +116,7 @@ impl Affected {
             self.all.insert(node.id.clone());
         }
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
-            view.tasks_of_node(&node.id).for_each(|task| self.mark_task(task));
+            view.tasks_by_node(&node.id).for_each(|task| self.mark_task(task));
         }
         if attachment_state(node) != old.map_or((false, &[][..]), attachment_state)
             || action != Action::Updated

@@ -81,7 +81,7 @@ impl Scope {
 }
 
 /// Returns all assignments of the node.
-pub fn assignments_of(view: &View, node_id: &str) -> BTreeMap<Key, Assignment> {
+pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<Key, Assignment> {
     assignments_in_scope(view, &mut Endpoints::default(), node_id, &Scope::all())
 }
 
@@ -100,7 +100,7 @@ pub(super) fn assignments_in_scope(
     if !scope.all && !scope.local && scope.services.is_empty() {
         return assignments;
     }
-    let networks = networks_of(view, node);
+    let networks = node_networks(view, node);
     if scope.all || scope.local {
         add_local(view, node, &networks, &mut assignments);
     }
@@ -115,9 +115,9 @@ pub(super) fn assignments_in_scope(
 }
 
 /// Returns the networks that the node must set up: its own attachments, the networks of its live tasks, and ingress.
-pub(super) fn networks_of(view: &View, node: &Node) -> BTreeSet<String> {
+pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<String> {
     let attached = node.attachments.iter().map(|a| &*a.network_id);
-    let live = view.tasks_of_node(&node.id).filter(|t| !t.is_terminal());
+    let live = view.tasks_by_node(&node.id).filter(|t| !t.is_terminal());
     let used = live.flat_map(|t| t.networks.iter().map(|a| &*a.network_id));
     // Hundreds of tasks share a few networks.
     let networks: BTreeSet<&str> =
@@ -131,7 +131,7 @@ fn add_local(
     networks: &BTreeSet<String>,
     assignments: &mut BTreeMap<Key, Assignment>,
 ) {
-    for task in view.tasks_of_node(&node.id) {
+    for task in view.tasks_by_node(&node.id) {
         if !task.is_terminal() && task.state() >= TaskState::Assigned {
             add_secrets_and_configs(view, task, assignments);
             add_registry_auth(view, task, assignments);

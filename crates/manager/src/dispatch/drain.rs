@@ -9,7 +9,7 @@ use swarm_api::{AwaitDrainedRequest, Node};
 use tokio::time::sleep;
 
 use super::Shared;
-use super::assignments::{Scope, networks_of};
+use super::assignments::{Scope, node_networks};
 use super::session::Session;
 
 /// Poll interval for a node that has no session.
@@ -23,14 +23,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn wait_drained(shared: &Shared, node_id: &str, request: &AwaitDrainedRequest) {
     let view = shared.store.view();
     let Some(caller) = view.get::<Node>(node_id) else { return };
-    if !view.tasks_of_node(node_id).any(|task| task.service_id == request.service_id) {
+    if !view.tasks_by_node(node_id).any(|task| task.service_id == request.service_id) {
         return;
     }
-    let caller_networks = networks_of(&view, caller);
+    let caller_networks = node_networks(&view, caller);
     let networks: BTreeSet<&String> =
         request.network_ids.iter().filter(|id| caller_networks.contains(*id)).collect();
     let is_attached =
-        |node: &&Node| networks_of(&view, node).iter().any(|id| networks.contains(id));
+        |node: &&Node| node_networks(&view, node).iter().any(|id| networks.contains(id));
     let affected = view.all::<Node>().filter(is_attached).map(|node| node.id.as_str());
     let services = BTreeSet::from([request.service_id.clone()]);
     let scope = Scope { services, ..Scope::default() };

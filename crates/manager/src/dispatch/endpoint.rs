@@ -44,15 +44,15 @@ impl Endpoints {
             old.or(new).iter().for_each(|service| self.invalidate(&service.id));
         }
         for (old, new) in view.changes_since::<Task>(&before) {
-            let old_backends = old.into_iter().flat_map(|task| backends_of(&before, task));
-            if !old_backends.eq(new.into_iter().flat_map(|task| backends_of(view, task))) {
+            let old_backends = old.into_iter().flat_map(|task| task_backends(&before, task));
+            if !old_backends.eq(new.into_iter().flat_map(|task| task_backends(view, task))) {
                 old.iter().chain(&new).for_each(|task| self.invalidate(&task.service_id));
             }
         }
         for (old, new) in view.changes_since::<Node>(&before) {
             if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
                 let id = old.or(new).map_or("", |node| &node.id);
-                view.tasks_of_node(id).for_each(|task| self.invalidate(&task.service_id));
+                view.tasks_by_node(id).for_each(|task| self.invalidate(&task.service_id));
             }
             // The node's attached containers may have changed.
             old.or(new).iter().for_each(|node| self.invalidate(&node.id));
@@ -89,7 +89,7 @@ impl Endpoints {
     pub(super) fn removed_services(&mut self) -> Vec<String> {
         let view = &self.view;
         // Include tasks on unreachable nodes, which may recover before the tasks are orphaned.
-        let live = |id: &String| view.tasks_of_service(id).any(|task| !task.is_terminal());
+        let live = |id: &String| view.tasks_by_service(id).any(|task| !task.is_terminal());
         self.removed_services.retain(live);
         self.removed_services.iter().cloned().collect()
     }
@@ -104,7 +104,7 @@ impl Endpoints {
             return Arc::clone(cached);
         }
         let endpoints = match find_service(&self.view, service_id) {
-            Some(service) => endpoints_of(&self.view, &service),
+            Some(service) => service_endpoints(&self.view, &service),
             None if self.hosts.contains(service_id) => {
                 attachments::node_endpoints(&self.view, service_id)
             }
@@ -122,7 +122,7 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
     }
-    let latest = view.tasks_of_service(service_id).filter(|task| is_routable(view, task)).last()?;
+    let latest = view.tasks_by_service(service_id).filter(|task| is_routable(view, task)).last()?;
     let endpoint = latest.endpoint.clone().map(|mut endpoint| {
         // The ports may already belong to another service.
         endpoint.ports.clear();
@@ -135,21 +135,21 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
         ..ServiceSpec::default()
     };
     let id = service_id.to_owned();
-    let is_scoped = view.tasks_of_service(service_id).any(|task| task.dns_scoped);
+    let is_scoped = view.tasks_by_service(service_id).any(|task| task.dns_scoped);
     let dns_scope = is_scoped.then(DnsScope::default);
     Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
 }
 
-pub(crate) fn endpoints_of(view: &View, service: &Service) -> Vec<EndpointAssignment> {
+pub(crate) fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignment> {
     let mut backends: BTreeMap<String, Vec<Backend>> = BTreeMap::new();
     for (network_id, backend) in
-        view.tasks_of_service(&service.id).flat_map(|task| backends_of(view, task))
+        view.tasks_by_service(&service.id).flat_map(|task| task_backends(view, task))
     {
         backends.entry(network_id.to_owned()).or_default().push(backend);
     }
     // Sort so that changes in store order do not produce spurious updates.
     backends.values_mut().for_each(|b| b.sort_by(|a, b| a.task_id.cmp(&b.task_id)));
-    let mut networks = networks_of(view, service);
+    let mut networks = service_networks(view, service);
     networks.extend(backends.keys().cloned());
     networks
         .into_iter()
@@ -170,8 +170,8 @@ fn endpoint(
     let on_ingress = is_ingress(view, &network_id);
     let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let annotations = service.spec.as_ref().and_then(|s| s.annotations.as_ref());
-    let configs = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let configs = configs.map_or(&[][..], |t| &t.networks);
+    let task_spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let configs = task_spec.map_or(&[][..], |t| &t.networks);
     EndpointAssignment {
         id: format!("{}/{network_id}", service.id),
         service_id: service.id.clone(),
@@ -207,7 +207,7 @@ fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
 }
 
 /// Returns the task's backend on each network where it is reachable.
-fn backends_of<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
+fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
     let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
     let reachable = attached.filter(|_| is_routable(view, task));
     reachable.map(|a| (a.network_id.as_str(), backend(view, task, a)))
@@ -215,7 +215,8 @@ fn backends_of<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a 
 
 fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend {
     let (ready, starting) = (is_ready(view, task), is_starting(view, task));
-    let names = names_of(view, task).into_iter().chain(attachment.aliases.iter().cloned());
+    let names =
+        container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
     Backend {
         task_id: task.id.clone(),
         task_name: task.full_name(),
@@ -230,10 +231,11 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
 
 /// Returns the container's additional DNS names: its short ID and the hostname from the spec. The hostname reported by
 /// the node is ignored, because it would let the node claim any name on the network.
-fn names_of(view: &View, task: &Task) -> Vec<String> {
+fn container_dns_names(view: &View, task: &Task) -> Vec<String> {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     let Some(container) = container else { return Vec::new() };
-    let mut names = vec![short_id(&container.container_id).to_owned(), hostname_of(view, task)];
+    let mut names =
+        vec![short_id(&container.container_id).to_owned(), expanded_hostname(view, task)];
     names.retain(|name| !name.is_empty());
     names
 }
@@ -246,7 +248,7 @@ fn short_id(text: &str) -> &str {
 }
 
 /// Returns the spec's hostname with templates expanded as on the node, or an empty string if it is unset.
-fn hostname_of(view: &View, task: &Task) -> String {
+fn expanded_hostname(view: &View, task: &Task) -> String {
     let configured = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let configured = configured.map_or("", |container| container.hostname.as_str());
     if !configured.contains("{{") {
@@ -309,7 +311,7 @@ pub(super) fn is_starting(view: &View, task: &Task) -> bool {
 }
 
 /// Returns the networks on which the service is registered, with or without tasks.
-pub(super) fn networks_of(view: &View, service: &Service) -> BTreeSet<String> {
+pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<String> {
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
     let targets = targets.filter(|id| {

@@ -18,7 +18,7 @@ pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns whether the node has singleton tasks.
 pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
-    view.tasks_of_node(node_id).any(needs_lease)
+    view.tasks_by_node(node_id).any(needs_lease)
 }
 
 /// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm leadership, because another

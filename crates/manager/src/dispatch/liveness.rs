@@ -51,14 +51,14 @@ pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
         let due = Instant::now() + interval;
         tokio::time::sleep_until(due).await;
         // Extend the deadlines if this manager was too busy to process heartbeats.
-        let late = due.elapsed();
-        if late > interval {
+        let delay = due.elapsed();
+        if delay > interval {
             tracing::warn!(
-                delay = ?late,
+                delay = ?delay,
                 "node liveness check was delayed; manager may be overloaded"
             );
-            shared.sessions.extend_for_stall(late, grace(&shared.store.view()));
-            missing_since.values_mut().for_each(|since| *since += late);
+            shared.sessions.extend_for_stall(delay, grace(&shared.store.view()));
+            missing_since.values_mut().for_each(|since| *since += delay);
         }
         let view = shared.store.view();
         let mut down: Vec<String> = Vec::new();
@@ -87,8 +87,8 @@ fn missing_nodes(
         NodeState::NodeDisconnected => default_limit.max(RESTART_GRACE),
         _ => default_limit,
     };
-    let expected = |n: &&Node| !n.is_down() && !shared.sessions.contains(&n.id);
-    let missing: Vec<&Node> = view.all::<Node>().filter(expected).collect();
+    let is_missing = |n: &&Node| !n.is_down() && !shared.sessions.contains(&n.id);
+    let missing: Vec<&Node> = view.all::<Node>().filter(is_missing).collect();
     missing_since.retain(|id, _| missing.iter().any(|n| n.id == *id));
     let now = Instant::now();
     // The grace period starts when this leader first finds the node without a session.
@@ -99,9 +99,9 @@ fn missing_nodes(
 
 /// Sets the node's state and message, and records the transition time.
 pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64) {
-    let changes = node.state() != to;
+    let is_transition = node.state() != to;
     let status = node.status.get_or_insert_default();
-    if changes {
+    if is_transition {
         status.set_state(to);
         status.since = Some(from_nanos(now));
     }

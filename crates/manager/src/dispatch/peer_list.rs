@@ -19,7 +19,7 @@ pub(crate) struct PeerList {
     /// Encoded [`AssignmentsMessage`]s keyed by change number.
     changes: BTreeMap<u64, Bytes>,
     /// Latest change number of each node.
-    last_of: HashMap<String, u64>,
+    last_by_node: HashMap<String, u64>,
     last: u64,
     /// Manager addresses keyed by node ID.
     managers: BTreeMap<String, ManagerPeer>,
@@ -49,8 +49,8 @@ impl PeerList {
 
     fn put(&mut self, action: Action, peer: PeerAssignment) {
         self.last += 1;
-        if let Some(former) = self.last_of.insert(peer.id.clone(), self.last) {
-            self.changes.remove(&former);
+        if let Some(previous) = self.last_by_node.insert(peer.id.clone(), self.last) {
+            self.changes.remove(&previous);
         }
         let changes = vec![change(action, peer)];
         let message = AssignmentsMessage { changes, ..AssignmentsMessage::default() };
@@ -69,7 +69,7 @@ impl PeerList {
 
     /// Returns whether [`Self::since`] includes this node.
     pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
-        self.last_of.get(node_id).is_some_and(|last| *last > after)
+        self.last_by_node.get(node_id).is_some_and(|last| *last > after)
     }
 
     /// Returns the encoded changes after number `after`, for [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.

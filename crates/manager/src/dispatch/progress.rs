@@ -6,28 +6,28 @@ use std::collections::VecDeque;
 /// Progress of one session. Change numbers and message versions increase monotonically.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    touched: u64,
-    sent: VecDeque<Sent>,
+    change_count: u64,
+    sent: VecDeque<SentMessage>,
     version: u64,
     applied: u64,
 }
 
 /// A sent message and the number of changes that it covers.
 #[derive(Debug)]
-struct Sent {
+struct SentMessage {
     version: u64,
-    touched: u64,
+    change_count: u64,
 }
 
 impl Progress {
     /// Counts a change that affects the node.
     pub(super) fn touch(&mut self) {
-        self.touched += 1;
+        self.change_count += 1;
     }
 
     /// Returns the number of changes that have affected the node.
-    pub(super) fn touched(&self) -> u64 {
-        self.touched
+    pub(super) fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Returns the latest message version.
@@ -36,9 +36,9 @@ impl Progress {
     }
 
     /// Records that messages up to `version` cover the first `touched` changes.
-    pub(super) fn record_sent(&mut self, version: u64, touched: u64) {
+    pub(super) fn record_sent(&mut self, version: u64, change_count: u64) {
         self.version = self.version.max(version);
-        self.sent.push_back(Sent { version: self.version, touched });
+        self.sent.push_back(SentMessage { version: self.version, change_count });
     }
 
     /// Records that the node applied `version`. Returns the number of settled changes if it advanced.
@@ -52,7 +52,7 @@ impl Progress {
     pub(super) fn settle(&mut self) -> Option<u64> {
         let mut settled = None;
         while let Some(first) = self.sent.front().filter(|sent| sent.version <= self.applied) {
-            settled = Some(first.touched);
+            settled = Some(first.change_count);
             self.sent.pop_front();
         }
         settled

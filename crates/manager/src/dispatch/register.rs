@@ -99,7 +99,7 @@ fn admit(
     if let Some(description) = description {
         updated.description = Some(sanitize(description, node));
     }
-    let former = hostname::claim(tx.view(), node, &mut updated, session.remote);
+    let previous_owner = hostname::claim(tx.view(), node, &mut updated, session.remote);
     let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
     let remote = session.remote.map(|addr| addr.to_string()).unwrap_or_default();
     let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
@@ -110,7 +110,7 @@ fn admit(
     }
     let is_renamed = updated.hostname() != node.hostname();
     tx.update(updated)?;
-    former.into_iter().try_for_each(|node| tx.update(node))?;
+    previous_owner.into_iter().try_for_each(|node| tx.update(node))?;
     if is_renamed {
         hostname::release(tx, node)?;
     }

@@ -84,13 +84,13 @@ impl Session {
             pending.progress.touch();
             self.changed.notify_one();
         }
-        pending.progress.touched()
+        pending.progress.change_count()
     }
 
     /// Takes the pending scope and the number of its last change.
     pub(super) fn take_pending(&self) -> (Scope, u64) {
         let mut pending = self.pending.lock();
-        (std::mem::take(&mut pending.scope), pending.progress.touched())
+        (std::mem::take(&mut pending.scope), pending.progress.change_count())
     }
 
     /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have hundreds of tasks, so
@@ -155,9 +155,9 @@ impl Session {
     }
 
     /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
-    fn extend_for_stall(&self, late: Duration, grace: Duration) {
+    fn extend_for_stall(&self, delay: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
-        *deadline = (*deadline + late).min(Instant::now() + grace).max(*deadline);
+        *deadline = (*deadline + delay).min(Instant::now() + grace).max(*deadline);
     }
 
     fn is_overdue(&self, now: Instant) -> bool {
@@ -234,8 +234,8 @@ impl Sessions {
     }
 
     /// Extends all deadlines after this manager could not process heartbeats for `late`.
-    pub(super) fn extend_for_stall(&self, late: Duration, grace: Duration) {
-        self.all().iter().for_each(|session| session.extend_for_stall(late, grace));
+    pub(super) fn extend_for_stall(&self, delay: Duration, grace: Duration) {
+        self.all().iter().for_each(|session| session.extend_for_stall(delay, grace));
     }
 
     /// Returns the sessions that have missed their deadline.
@@ -257,10 +257,10 @@ mod tests {
         let term = CancellationToken::new();
         let silent = sessions.open("silent", None, &term, GRACE);
         let active = sessions.open("heard", None, &term, GRACE);
-        let late = Duration::from_secs(600);
-        tokio::time::advance(late).await;
+        let delay = Duration::from_secs(600);
+        tokio::time::advance(delay).await;
         active.extend(GRACE);
-        sessions.extend_for_stall(late, GRACE);
+        sessions.extend_for_stall(delay, GRACE);
         assert!(sessions.overdue().is_empty());
         tokio::time::advance(GRACE).await;
         assert_eq!(sessions.overdue().len(), 2, "{} {}", silent.node_id, active.node_id);

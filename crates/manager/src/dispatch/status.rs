@@ -72,10 +72,10 @@ pub(crate) async fn record(
     clock: &Clock,
     updates: &[(&str, &TaskStatusUpdate)],
 ) -> Result<Vec<RejectedStatus>, StoreError> {
-    let (mut rest, mut rejected) = (updates, Vec::new());
-    while let Some(first) = rest.first() {
+    let (mut remaining, mut rejected) = (updates, Vec::new());
+    while let Some(first) = remaining.first() {
         let now = clock.now_nanos();
-        let result = store.transact(now, |tx| write_some(tx, rest, now)).await;
+        let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
         let processed = match result {
             Ok(count) => count,
             // Further updates are added only if they fit, so the first update alone must be too large.
@@ -86,13 +86,13 @@ pub(crate) async fn record(
             }
             Err(error) => return Err(error),
         };
-        rest = &rest[processed..];
+        remaining = &remaining[processed..];
     }
     Ok(rejected)
 }
 
 /// Writes as many updates as fit in one commit, at least one, and returns the count.
-fn write_some(
+fn write_partial_batch(
     tx: &mut Transaction,
     updates: &[(&str, &TaskStatusUpdate)],
     now: i64,

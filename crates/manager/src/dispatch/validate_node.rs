@@ -98,8 +98,8 @@ fn is_plausible(resources: &Resources) -> bool {
 /// Returns whether the node changed state recently enough to keep its addresses reserved.
 fn retains_addresses(node: &Node, now: i64) -> bool {
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
-    let absence = i64::try_from(ADDRESS_RETENTION.as_nanos()).unwrap_or(i64::MAX);
-    since.is_some_and(|since| to_nanos(since).saturating_add(absence) > now)
+    let retention = i64::try_from(ADDRESS_RETENTION.as_nanos()).unwrap_or(i64::MAX);
+    since.is_some_and(|since| to_nanos(since).saturating_add(retention) > now)
 }
 
 /// Returns whether a heartbeat field is within the size limit.
@@ -135,10 +135,9 @@ pub(super) fn check_key_ownership(
     if new.is_empty() {
         return Ok(());
     }
-    let is_former =
+    let is_stale =
         |other: &Node| !other.is_ready() && remote.is_some_and(|ip| other.has_address(ip));
-    let mut candidates =
-        view.all::<Node>().filter(|other| other.id != node.id && !is_former(other));
+    let mut candidates = view.all::<Node>().filter(|other| other.id != node.id && !is_stale(other));
     match candidates.find(|other| new.iter().any(|key| has_key(other, key))) {
         None => Ok(()),
         Some(other) => Err(ApiError::Conflict(format!(

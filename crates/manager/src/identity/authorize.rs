@@ -197,7 +197,7 @@ fn authorize(
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.clone()).into());
     }
-    let manager = match required {
+    let is_authorized = match required {
         RequiredRole::Nodes => return authorize_member(view, node_id),
         RequiredRole::Host => {
             return Err(Status::permission_denied(
@@ -207,7 +207,7 @@ fn authorize(
         RequiredRole::Peers => role == NodeRole::Manager && !was_manager(view, node_id),
         _ => role == NodeRole::Manager && is_manager(view, node_id),
     };
-    if manager {
+    if is_authorized {
         Ok(())
     } else {
         Err(Status::permission_denied(format!(

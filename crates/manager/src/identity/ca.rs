@@ -54,7 +54,7 @@ impl NodeCa {
     async fn issue(
         &self,
         request: IssueCertificateRequest,
-        audited: &audit::ObjectName,
+        audit_object: &audit::ObjectName,
     ) -> Result<IssueCertificateResponse, ApiError> {
         name::validate_node_hostname(&request.hostname)
             .map_err(|e| ApiError::Invalid(e.to_string()))?;
@@ -68,7 +68,7 @@ impl NodeCa {
         if self.store.view().get::<Node>(&node_id).is_none() {
             self.check_join_limits(now)?;
             // An anonymous call is audited only if it has an object. The join rate therefore bounds these events.
-            audited.set(format!("node {}", request.hostname));
+            audit_object.set(format!("node {}", request.hostname));
         }
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {
             let view = tx.view().clone();
@@ -247,8 +247,8 @@ impl node_ca_server::NodeCa for NodeCa {
         &self,
         request: Request<IssueCertificateRequest>,
     ) -> Result<Response<IssueCertificateResponse>, Status> {
-        let audited = request.extensions().get().cloned().unwrap_or_default();
-        Ok(Response::new(self.issue(request.into_inner(), &audited).await?))
+        let audit_object = request.extensions().get().cloned().unwrap_or_default();
+        Ok(Response::new(self.issue(request.into_inner(), &audit_object).await?))
     }
 
     async fn renew_certificate(

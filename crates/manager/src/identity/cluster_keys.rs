@@ -67,13 +67,13 @@ pub trait KeyStore: Send + Sync + 'static {
 
 /// Data encrypted with the data key.
 #[tonic::async_trait]
-pub trait Sealed: Send + Sync + 'static {
+pub trait EncryptedStore: Send + Sync + 'static {
     /// Re-encrypts all data on disk with `new`. May be called again with the same key.
     async fn rotate(&self, new: &DataKey) -> Result<(), StoreError>;
 }
 
 #[tonic::async_trait]
-impl Sealed for Replica {
+impl EncryptedStore for Replica {
     async fn rotate(&self, new: &DataKey) -> Result<(), StoreError> {
         self.rotate_data_key(new).await
     }
@@ -82,7 +82,7 @@ impl Sealed for Replica {
 /// Saves `keys`, then re-encrypts the store until no data key is pending.
 async fn sync_keys(
     key_store: &Arc<dyn KeyStore>,
-    sealed: &Arc<dyn Sealed>,
+    encrypted_store: &Arc<dyn EncryptedStore>,
     keys: &ManagerKeys,
 ) -> Result<(), String> {
     let (storage, desired) = (Arc::clone(key_store), keys.clone());
@@ -93,7 +93,7 @@ async fn sync_keys(
         let Some(key) = run_blocking(move || storage.next_data_key(epoch)).await? else {
             return Ok(());
         };
-        let rotated = sealed.rotate(&key).await;
+        let rotated = encrypted_store.rotate(&key).await;
         rotated.map_err(|error| format!("failed to re-encrypt the store: {error}"))?;
         let storage = Arc::clone(key_store);
         run_blocking(move || storage.prune_data_keys()).await?;
@@ -112,7 +112,7 @@ async fn run_blocking<R: Send + 'static>(
 pub async fn run(
     store: Store,
     key_store: Arc<dyn KeyStore>,
-    sealed: Arc<dyn Sealed>,
+    encrypted_store: Arc<dyn EncryptedStore>,
     cancel: CancellationToken,
 ) -> Result<(), String> {
     let mut commits = store.subscribe();
@@ -122,7 +122,7 @@ pub async fn run(
         let changed = keys.filter(|c| !applied.as_ref().is_some_and(|k| k.same_keys(c)));
         let mut should_retry = false;
         if let Some(keys) = changed {
-            match sync_keys(&key_store, &sealed, &keys).await {
+            match sync_keys(&key_store, &encrypted_store, &keys).await {
                 Ok(()) => applied = Some(keys),
                 Err(reason) => {
                     tracing::error!(reason, "failed to update keys on disk; retrying");
@@ -213,14 +213,14 @@ mod tests {
     }
 
     /// Reports each rotation key along with the key store's contents at that time.
-    struct FakeSealed {
+    struct FakeEncryptedStore {
         fake_keys: Arc<FakeKeyStore>,
         sender: mpsc::UnboundedSender<(u8, Vec<u8>)>,
         fails: Mutex<u32>,
     }
 
     #[tonic::async_trait]
-    impl Sealed for FakeSealed {
+    impl EncryptedStore for FakeEncryptedStore {
         async fn rotate(&self, new: &DataKey) -> Result<(), StoreError> {
             self.sender.send((new[0], self.fake_keys.keys())).unwrap();
             let mut fails = self.fails.lock();
@@ -229,13 +229,13 @@ mod tests {
         }
     }
 
-    fn fake_sealed(
+    fn fake_encrypted_store(
         fake_keys: &Arc<FakeKeyStore>,
         fails: u32,
-    ) -> (Arc<FakeSealed>, mpsc::UnboundedReceiver<(u8, Vec<u8>)>) {
+    ) -> (Arc<FakeEncryptedStore>, mpsc::UnboundedReceiver<(u8, Vec<u8>)>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (
-            Arc::new(FakeSealed {
+            Arc::new(FakeEncryptedStore {
                 fake_keys: Arc::clone(fake_keys),
                 sender,
                 fails: Mutex::new(fails),
@@ -251,29 +251,29 @@ mod tests {
     #[tokio::test]
     async fn saves_new_key_before_rotation_and_prunes_after() {
         let (fake_keys, _saved) = FakeKeyStore::new(0);
-        let (encrypted, mut rotations) = fake_sealed(&fake_keys, 0);
-        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) =
+        let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 0);
+        let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        sync_keys(&key_store, &sealed, &keys(0)).await.unwrap();
+        sync_keys(&key_store, &store, &keys(0)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "no rotation should be requested");
-        sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
+        sync_keys(&key_store, &store, &keys(3)).await.unwrap();
         assert_eq!(rotations.recv().await.unwrap(), (3, vec![3, 0]));
         assert_eq!(fake_keys.keys(), [3]);
-        sync_keys(&key_store, &sealed, &keys(3)).await.unwrap();
+        sync_keys(&key_store, &store, &keys(3)).await.unwrap();
         assert!(rotations.try_recv().is_err(), "key should not be rotated twice");
     }
 
     #[tokio::test]
     async fn failed_rotation_resumes_with_same_key() {
         let (fake_keys, _saved) = FakeKeyStore::new(0);
-        let (encrypted, mut rotations) = fake_sealed(&fake_keys, 2);
-        let (key_store, sealed): (Arc<dyn KeyStore>, Arc<dyn Sealed>) =
+        let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 2);
+        let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        let error = sync_keys(&key_store, &sealed, &keys(1)).await.unwrap_err();
+        let error = sync_keys(&key_store, &store, &keys(1)).await.unwrap_err();
         assert!(error.contains("not now"), "{error}");
         assert_eq!(fake_keys.keys(), [1, 0]);
         // Another rotation is requested before the retry.
-        sync_keys(&key_store, &sealed, &keys(2)).await.unwrap();
+        sync_keys(&key_store, &store, &keys(2)).await.unwrap();
         let actual: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
         assert_eq!(actual, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
         assert_eq!(fake_keys.keys(), [2]);
@@ -300,7 +300,7 @@ mod tests {
     async fn saves_each_key_change_and_retries_failures() {
         let store = Store::standalone();
         let (fake_keys, mut saved) = FakeKeyStore::new(2);
-        let (encrypted, _) = fake_sealed(&fake_keys, 0);
+        let (encrypted, _) = fake_encrypted_store(&fake_keys, 0);
         let cancel = CancellationToken::new();
         let running = tokio::spawn(run(store.clone(), fake_keys, encrypted, cancel.clone()));
         write(&store, false, 1).await;

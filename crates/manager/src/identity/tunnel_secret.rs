@@ -89,20 +89,20 @@ mod tests {
     #[test]
     fn rotates_every_twelve_hours_and_retains_recent_secrets() {
         let mut cluster = Cluster::default();
-        let at = |hours: u64| UNIX_EPOCH + Duration::from_secs(1_000_000 + hours * 3600);
-        assert_eq!(time_until_rotation(&cluster, at(0)), Duration::ZERO);
-        rotate(&mut cluster, at(0), [1; SECRET_LEN]);
-        assert_eq!(time_until_rotation(&cluster, at(0)), ROTATION_INTERVAL);
-        assert_eq!(time_until_rotation(&cluster, at(11)), Duration::from_secs(3600));
-        assert_eq!(time_until_rotation(&cluster, at(13)), Duration::ZERO);
+        let at_hour = |hours: u64| UNIX_EPOCH + Duration::from_secs(1_000_000 + hours * 3600);
+        assert_eq!(time_until_rotation(&cluster, at_hour(0)), Duration::ZERO);
+        rotate(&mut cluster, at_hour(0), [1; SECRET_LEN]);
+        assert_eq!(time_until_rotation(&cluster, at_hour(0)), ROTATION_INTERVAL);
+        assert_eq!(time_until_rotation(&cluster, at_hour(11)), Duration::from_secs(3600));
+        assert_eq!(time_until_rotation(&cluster, at_hour(13)), Duration::ZERO);
         for hours in 1..20 {
-            rotate(&mut cluster, at(hours), [2; SECRET_LEN]);
+            rotate(&mut cluster, at_hour(hours), [2; SECRET_LEN]);
         }
         let secrets = &cluster.keys.as_ref().unwrap().tunnel_secrets;
         let epochs: Vec<u64> = secrets.iter().map(|s| s.epoch).collect();
         assert_eq!(epochs, [20, 19, 18]);
         assert_eq!(
-            time_until_rotation(&cluster, at(0)),
+            time_until_rotation(&cluster, at_hour(0)),
             ROTATION_INTERVAL,
             "a backward clock jump should not extend the interval"
         );

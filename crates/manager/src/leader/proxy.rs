@@ -27,8 +27,8 @@ use crate::identity::authorize::{Authorizer, RequiredRole};
 use crate::leader::state::{LeaderState, LeaderWatch};
 use crate::raft::discovery::root_cause;
 use crate::raft::not_ready::NotReadyReason;
-use crate::raft::peers::{Lane, Peers};
-use crate::raft::replica_read::{Read, ReplicaReads};
+use crate::raft::peers::{ChannelClass, Peers};
+use crate::raft::replica_read::{ReadKind, ReplicaReads};
 use term_body::bind_to_term;
 
 mod term_body;
@@ -112,7 +112,7 @@ where
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
             LeaderState::Remote { leader, term } => {
-                if let Some(read) = Read::from_request(&request)
+                if let Some(read) = ReadKind::from_request(&request)
                     && let Some(read) = self.replica_reads.admit(read, &leader).await
                 {
                     request.extensions_mut().insert(read);
@@ -167,8 +167,8 @@ async fn forward(
     };
     let account = swarm_budget::current();
     let caller = account.as_ref().map(swarm_budget::Account::caller);
-    let lane = Lane::for_request(caller, request.uri().path());
-    let mut channel = peers.lane(leader, lane).map_err(|e| unreachable(&e))?;
+    let class = ChannelClass::for_request(caller, request.uri().path());
+    let mut channel = peers.class_channel(leader, class).map_err(|e| unreachable(&e))?;
     request.headers_mut().remove(swarm_budget::CALLER_HEADER);
     if let Some(caller) = caller {
         caller.write_header(request.headers_mut());
@@ -216,7 +216,7 @@ async fn wait_for_leader(
 async fn run_in_term<F: Future>(term: &CancellationToken, future: F) -> Result<F::Output, Status> {
     tokio::select! {
         output = future => Ok(output),
-        () = term.cancelled() => Err(term_body::status()),
+        () = term.cancelled() => Err(term_body::leader_changed_status()),
     }
 }
 

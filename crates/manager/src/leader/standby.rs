@@ -129,24 +129,24 @@ impl StandbyController {
         while cancel.run_until_cancelled(ticker.tick()).await.is_some() {
             let (members, now) = (self.managers.members(), self.clock.now_nanos());
             outages.record(&members, now);
-            let Some(step) = next_role_change(&self.store.view(), &members, &outages, now) else {
+            let Some(change) = next_role_change(&self.store.view(), &members, &outages, now) else {
                 continue;
             };
-            match self.apply(&step).await {
+            match self.apply(&change).await {
                 Ok(()) => {
-                    tracing::warn!(?step, "changed node role to replace an unreachable manager")
+                    tracing::warn!(?change, "changed node role to replace an unreachable manager")
                 }
                 Err(error) if error.is_leadership_lost() => return Err(error.into()),
                 Err(error) => {
-                    tracing::warn!(?step, %error, "failed to replace unreachable manager")
+                    tracing::warn!(?change, %error, "failed to replace unreachable manager")
                 }
             }
         }
         Ok(())
     }
 
-    async fn apply(&self, step: &RoleChange) -> Result<(), StoreError> {
-        let (node_id, role) = match step {
+    async fn apply(&self, change: &RoleChange) -> Result<(), StoreError> {
+        let (node_id, role) = match change {
             RoleChange::Promote(node_id) => (node_id, NodeRole::Manager),
             RoleChange::Demote(node_id) => (node_id, NodeRole::Worker),
         };

@@ -224,7 +224,7 @@ fn selected_tasks<'a>(
     include_replaced: bool,
 ) -> impl Iterator<Item = &'a Task> {
     let service_tasks = selector.service_ids.iter().flat_map(move |id| {
-        let tasks = view.tasks_of_service(id);
+        let tasks = view.tasks_by_service(id);
         if include_replaced { tasks.collect() } else { current_tasks(tasks) }
     });
     let named_tasks = selector.task_ids.iter().filter_map(|id| view.get::<Task>(id));

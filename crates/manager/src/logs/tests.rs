@@ -18,7 +18,7 @@ fn task(id: &str, node: &str) -> Task {
     }
 }
 
-async fn add(store: &Store, task: Task) {
+async fn add_task(store: &Store, task: Task) {
     store.transact(0, |tx| tx.create(task.clone())).await.map_err(|e: StoreError| e).unwrap();
 }
 
@@ -49,7 +49,7 @@ fn subscribe(broker: &Broker, follow: bool) -> mpsc::Receiver<SubscribeLogsMessa
     broker.subscribe(request).unwrap()
 }
 
-fn line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLogsMessage {
+fn log_line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLogsMessage {
     let context = LogContext { task_id: task.into(), ..LogContext::default() };
     let message = LogMessage { context: Some(context), data: text.into(), ..LogMessage::default() };
     PublishLogsMessage {
@@ -73,14 +73,14 @@ async fn drain(mut messages: mpsc::Receiver<SubscribeLogsMessage>) -> (Vec<Strin
 #[tokio::test(start_paused = true)]
 async fn reads_all_nodes_then_closes_stream() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
-    add(&store, task("t2", "n2")).await;
+    add_task(&store, task("t1", "n1")).await;
+    add_task(&store, task("t2", "n2")).await;
     let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
     let messages = subscribe(&broker, false);
     for (node, task, requests) in [("n1", "t1", &mut first), ("n2", "t2", &mut second)] {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.task_ids, [task]);
-        assert!(broker.publish(node, line(&request.id, task, node, true)).await);
+        assert!(broker.publish(node, log_line(&request.id, task, node, true)).await);
     }
     let (mut lines, read_errors) = drain(messages).await;
     lines.sort();
@@ -90,8 +90,8 @@ async fn reads_all_nodes_then_closes_stream() {
 #[tokio::test(start_paused = true)]
 async fn reports_unavailable_node_and_unscheduled_task() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
-    add(&store, task("t2", "")).await;
+    add_task(&store, task("t1", "n1")).await;
+    add_task(&store, task("t2", "")).await;
     let (lines, mut read_errors) = drain(subscribe(&broker, false)).await;
     read_errors.sort();
     assert!(lines.is_empty());
@@ -101,7 +101,7 @@ async fn reports_unavailable_node_and_unscheduled_task() {
 #[tokio::test(start_paused = true)]
 async fn reports_unresponsive_node() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
+    add_task(&store, task("t1", "n1")).await;
     let _requests = broker.listen("n1");
     let (_, read_errors) = drain(subscribe(&broker, false)).await;
     assert_eq!(read_errors, ["node n1 did not respond within 10 s"]);
@@ -110,44 +110,44 @@ async fn reports_unresponsive_node() {
 #[tokio::test(start_paused = true)]
 async fn follow_adds_new_tasks_until_subscriber_disconnects() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
+    add_task(&store, task("t1", "n1")).await;
     let (mut first, mut second) = (broker.listen("n1"), broker.listen("n2"));
     let mut messages = subscribe(&broker, true);
     let request = first.recv().await.unwrap();
-    add(&store, task("t2", "n2")).await;
+    add_task(&store, task("t2", "n2")).await;
     assert_eq!(second.recv().await.unwrap().task_ids, ["t2"]);
-    assert!(broker.publish("n2", line(&request.id, "t2", "hello", false)).await);
+    assert!(broker.publish("n2", log_line(&request.id, "t2", "hello", false)).await);
     let batch = messages.recv().await.unwrap();
     let context = batch.messages[0].context.as_ref().unwrap();
     assert_eq!((context.node_id.as_str(), context.service_id.as_str()), ("n2", "s1"));
     drop(messages);
     assert!(first.recv().await.unwrap().close);
     assert!(second.recv().await.unwrap().close);
-    assert!(!broker.publish("n1", line(&request.id, "t1", "late", false)).await);
+    assert!(!broker.publish("n1", log_line(&request.id, "t1", "late", false)).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_cannot_publish_for_foreign_tasks() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
+    add_task(&store, task("t1", "n1")).await;
     let mut requests = broker.listen("n1");
     let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
-    assert!(!broker.publish("n2", line(&id, "t1", "forged", true)).await);
-    assert!(broker.publish("n1", line(&id, "t9", "forged", false)).await);
-    assert!(broker.publish("n1", line(&id, "t1", "true", true)).await);
+    assert!(!broker.publish("n2", log_line(&id, "t1", "forged", true)).await);
+    assert!(broker.publish("n1", log_line(&id, "t9", "forged", false)).await);
+    assert!(broker.publish("n1", log_line(&id, "t1", "true", true)).await);
     assert_eq!(drain(messages).await.0, ["true"]);
 }
 
 #[tokio::test]
 async fn sanitizes_lines_and_read_errors_from_nodes() {
     let (store, broker) = setup().await;
-    add(&store, task("t1", "n1")).await;
+    add_task(&store, task("t1", "n1")).await;
     let mut requests = broker.listen("n1");
     let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
     let read_errors = vec!["gap\nw1: forged ".repeat(1_000); 100];
-    let message = line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
+    let message = log_line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
     assert!(broker.publish("n1", PublishLogsMessage { read_errors, ..message }).await);
     let (lines, read_errors) = drain(messages).await;
     assert_eq!(lines, ["true db.1.t9@n2 | forged"]);
@@ -170,10 +170,10 @@ async fn skips_replaced_tasks_unless_requested() {
         Task { slot, status, ..task(id, "n1") }
     };
     for task in [failed("old", 1), task("new", "n1"), failed("first", 2), failed("last", 2)] {
-        add(&store, task).await;
+        add_task(&store, task).await;
     }
     let preparing = TaskStatus { state: TaskState::Preparing.into(), ..TaskStatus::default() };
-    add(&store, Task { slot: 2, status: Some(preparing), ..task("next", "n1") }).await;
+    add_task(&store, Task { slot: 2, status: Some(preparing), ..task("next", "n1") }).await;
     let mut requests = broker.listen("n1");
     let mut requested_tasks = async |include_replaced| {
         let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };

@@ -31,7 +31,7 @@ impl manager_discovery_server::ManagerDiscovery for DiscoveryService {
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Anonymous);
         self.0.handle_announcement(&caller, &request.into_inner().addr)?;
         let inner = &self.0.0;
-        let addresses = inner.announcer.book.addresses().into_iter();
+        let addresses = inner.announcer.address_book.addresses().into_iter();
         Ok(tonic::Response::new(AnnounceResponse {
             node_id: inner.credentials.identity().node_id.clone(),
             addr: inner.announcer.advertise_addr.clone(),
@@ -95,7 +95,7 @@ fn config(credentials: &Credentials, dir: &tempfile::TempDir, addr: SocketAddr) 
         data_keys: [7; 32].into(),
         clock: Clock::system(),
         storage: None,
-        book: AddressBook::open(&dir.path().join("addresses")),
+        address_book: AddressBook::open(&dir.path().join("addresses")),
     }
 }
 

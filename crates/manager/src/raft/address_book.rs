@@ -154,31 +154,38 @@ mod tests {
 
     #[test]
     fn announced_address_overrides_until_membership_changes() {
-        let book = AddressBook::default();
+        let address_book = AddressBook::default();
         let old = member("m1", "a:1");
-        assert_eq!(book.address(&old), "a:1");
-        book.sync(std::slice::from_ref(&old));
-        assert!(book.record("m1", "b:1") && !book.record("m1", "b:1"));
+        assert_eq!(address_book.address(&old), "a:1");
+        address_book.sync(std::slice::from_ref(&old));
+        assert!(address_book.record("m1", "b:1") && !address_book.record("m1", "b:1"));
         // The membership is unchanged.
-        book.sync(std::slice::from_ref(&old));
-        assert_eq!(book.address(&old), "b:1");
+        address_book.sync(std::slice::from_ref(&old));
+        assert_eq!(address_book.address(&old), "b:1");
         // The membership catches up, then changes again without an announcement.
-        book.sync(&[member("m1", "b:1")]);
-        book.sync(&[member("m1", "c:1")]);
-        assert_eq!(book.address(&old), "c:1", "the caller's stale address should be ignored");
-        book.sync(&[]);
-        assert_eq!((book.addresses().len(), book.address(&old).as_str()), (0, "a:1"));
+        address_book.sync(&[member("m1", "b:1")]);
+        address_book.sync(&[member("m1", "c:1")]);
+        assert_eq!(
+            address_book.address(&old),
+            "c:1",
+            "the caller's stale address should be ignored"
+        );
+        address_book.sync(&[]);
+        assert_eq!(
+            (address_book.addresses().len(), address_book.address(&old).as_str()),
+            (0, "a:1")
+        );
     }
 
     #[test]
     fn persists_only_announced_addresses() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("addresses");
-        let book = AddressBook::open(&file);
-        book.sync(&[member("m1", "a:1"), member("m2", "a:2")]);
+        let address_book = AddressBook::open(&file);
+        address_book.sync(&[member("m1", "a:1"), member("m2", "a:2")]);
         assert!(!file.exists());
-        book.record("m2", "b:2");
-        book.record("m3", "b:3");
+        address_book.record("m2", "b:2");
+        address_book.record("m3", "b:3");
         let reopened = AddressBook::open(&file);
         assert_eq!(reopened.address(&member("m2", "a:2")), "b:2");
         assert_eq!(reopened.address(&member("m3", "x:3")), "b:3");
@@ -188,13 +195,13 @@ mod tests {
 
     #[test]
     fn rejects_invalid_addresses_and_limits_entries() {
-        let book = AddressBook::default();
+        let address_book = AddressBook::default();
         for bad in ["", "a b", "a:1\nm9 evil:1 -", &"x".repeat(MAX_ADDRESS_LEN + 1)] {
-            assert!(!book.record("m1", bad), "{bad}");
+            assert!(!address_book.record("m1", bad), "{bad}");
         }
         for n in 0..2 * MAX_MANAGERS {
-            book.record(&format!("m{n}"), "a:1");
+            address_book.record(&format!("m{n}"), "a:1");
         }
-        assert_eq!(book.addresses().len(), MAX_MANAGERS);
+        assert_eq!(address_book.addresses().len(), MAX_MANAGERS);
     }
 }

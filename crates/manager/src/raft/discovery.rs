@@ -69,13 +69,13 @@ pub async fn announce(
     let call = client.announce(AnnounceRequest { addr: local_addr.to_owned() });
     match tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(cause(&status)),
+        Ok(Err(status)) => Err(status_cause(&status)),
         Err(_) => Err(format!("no response within {} s", ANNOUNCE_TIMEOUT.as_secs())),
     }
 }
 
 /// Returns the innermost error message of a failed RPC, such as the OS error for a connection failure.
-pub fn cause(status: &tonic::Status) -> String {
+pub fn status_cause(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         Some(error) => root_cause(error),
         None => status.message().to_owned(),
@@ -97,7 +97,7 @@ pub struct Announcer {
     /// Credentials that authenticate this node.
     pub credentials: Credentials,
     /// Address book for discovered managers.
-    pub book: AddressBook,
+    pub address_book: AddressBook,
     /// This manager's address as `host:port`.
     pub advertise_addr: String,
 }
@@ -143,7 +143,7 @@ impl Announcer {
             let pinned = Target::node(&target.addr, &response.node_id);
             announce(&self.credentials, &pinned, &self.advertise_addr).await?;
         }
-        if self.book.record(&response.node_id, &target.addr) {
+        if self.address_book.record(&response.node_id, &target.addr) {
             tracing::info!(manager = response.node_id, addr = target.addr, "discovered manager");
         }
         Ok(response)

@@ -12,7 +12,7 @@ use swarm_api::{Node, RaftJoinRequest, RaftJoinResponse};
 use swarm_raft_store::{Member, Replica};
 use tokio::sync::{Notify, watch};
 
-use crate::raft::discovery::{AnnounceResult, Announcer, Target, cause};
+use crate::raft::discovery::{AnnounceResult, Announcer, Target, status_cause};
 
 /// Timeout for a join request, which may include a snapshot transfer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
@@ -153,7 +153,7 @@ impl Joiner {
     /// Returns the other Raft members and the configured remotes.
     fn targets(&self, group: &[Member]) -> Vec<Target> {
         let peers = group.iter().filter(|m| m.node_id != self.local_id);
-        let peers = peers.map(|m| Target::node(self.announcer.book.address(m), &m.node_id));
+        let peers = peers.map(|m| Target::node(self.announcer.address_book.address(m), &m.node_id));
         let mut targets: Vec<Target> = peers.collect();
         for addr in self.remotes.get() {
             if addr != self.announcer.advertise_addr && !targets.iter().any(|t| t.addr == addr) {
@@ -194,7 +194,7 @@ impl Joiner {
         let response = tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await;
         match response {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(cause(&status)),
+            Ok(Err(status)) => Err(status_cause(&status)),
             Err(_) => Err(format!("no response within {} s", JOIN_TIMEOUT.as_secs())),
         }
     }

@@ -109,11 +109,11 @@ impl NotReadyReason {
                 Some(format!("{name} at {addr}: {reason}"))
             })
             .collect();
-        describe(group.len(), &unreachable)
+        format_quorum_message(group.len(), &unreachable)
     }
 }
 
-fn describe(managers: usize, unreachable: &[String]) -> String {
+fn format_quorum_message(managers: usize, unreachable: &[String]) -> String {
     if unreachable.is_empty() {
         return "an election is in progress".into();
     }
@@ -134,14 +134,14 @@ mod tests {
     fn message_lists_unreachable_managers_and_hint() {
         let unreachable =
             ["m2 at a:1: connection refused".to_owned(), "m3 at b:1: timed out".into()];
-        let message = describe(3, &unreachable);
+        let message = format_quorum_message(3, &unreachable);
         assert_eq!(
             message,
             "1 of 3 managers are reachable and 2 are required; no response from m2 at a:1: \
              connection refused, m3 at b:1: timed out; if a manager's address has changed, \
              specify it with 'swarmctl cluster set-managers ADDRESS'"
         );
-        assert_eq!(describe(1, &[]), "an election is in progress");
+        assert_eq!(format_quorum_message(1, &[]), "an election is in progress");
     }
 
     #[test]

@@ -19,7 +19,7 @@ const MAX_CHANNELS: usize = 256;
 /// Selects one of the connections to a peer. Streams on a connection share its flow control window, so a caller that
 /// does not read its responses would stall all other streams.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum ChannelClass {
     /// This manager's own requests.
     Local,
     /// Forwarded node sessions and heartbeats.
@@ -32,7 +32,7 @@ pub enum Lane {
     User(Caller),
 }
 
-impl Lane {
+impl ChannelClass {
     /// Returns the lane for a request from `caller` to `path`.
     pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
         match caller {
@@ -52,35 +52,35 @@ fn is_node(caller: &Caller) -> bool {
 }
 
 /// Addresses and channels by node ID and lane.
-type Channels = HashMap<(String, Lane), (String, Channel)>;
+type Channels = HashMap<(String, ChannelClass), (String, Channel)>;
 
 /// Channel pool. Clones are cheap and share the channels.
 #[derive(Clone)]
 pub struct Peers {
     credentials: Credentials,
-    book: AddressBook,
+    address_book: AddressBook,
     channels: Arc<Mutex<Channels>>,
 }
 
 impl Peers {
     /// Creates an empty pool that resolves peer addresses through `book`.
-    pub fn new(credentials: Credentials, book: AddressBook) -> Self {
-        Self { credentials, book, channels: Arc::default() }
+    pub fn new(credentials: Credentials, address_book: AddressBook) -> Self {
+        Self { credentials, address_book, channels: Arc::default() }
     }
 
     /// Returns the current address of `member`.
     pub fn address(&self, member: &Member) -> String {
-        self.book.address(member)
+        self.address_book.address(member)
     }
 
     /// Returns a channel to `member` that verifies its node ID. A new channel is created if the address has changed.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
-        self.lane(member, Lane::Local)
+        self.class_channel(member, ChannelClass::Local)
     }
 
     /// Like [`Self::channel`], but uses the connection for `lane`.
-    pub fn lane(&self, member: &Member, lane: Lane) -> Result<Channel, CaError> {
-        let (addr, key) = (self.address(member), (member.node_id.clone(), lane));
+    pub fn class_channel(&self, member: &Member, class: ChannelClass) -> Result<Channel, CaError> {
+        let (addr, key) = (self.address(member), (member.node_id.clone(), class));
         let mut channels = self.channels.lock();
         if let Some((_, channel)) =
             channels.get(&key).filter(|(cached_addr, _)| *cached_addr == addr)
@@ -88,7 +88,7 @@ impl Peers {
             return Ok(channel.clone());
         }
         if channels.len() >= MAX_CHANNELS {
-            channels.retain(|(_, lane), _| !matches!(lane, Lane::User(_)));
+            channels.retain(|(_, class), _| !matches!(class, ChannelClass::User(_)));
         }
         let channel = self.credentials.peer_channel(&addr, &member.node_id)?;
         channels.insert(key, (addr, channel.clone()));
@@ -101,13 +101,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_get_separate_lanes() {
+    fn users_get_separate_channels() {
         let heartbeat = "/swarm.v1.Dispatcher/Heartbeat";
-        let lane = |tier, name: &str, path| Lane::for_request(Some(&Caller::new(tier, name)), path);
-        assert_eq!(lane(Tier::Worker, "w1", heartbeat), Lane::Sessions);
-        assert_eq!(lane(Tier::Worker, "w1", "/swarm.v1.LogBroker/PublishLogs"), Lane::Nodes);
-        assert_eq!(lane(Tier::Anonymous, "a", heartbeat), Lane::Anonymous);
-        assert_ne!(lane(Tier::ReadOnly, "v", heartbeat), Lane::Sessions);
-        assert_ne!(lane(Tier::ReadOnly, "v", "/x"), lane(Tier::ReadOnly, "w", "/x"));
+        let class = |tier, name: &str, path| {
+            ChannelClass::for_request(Some(&Caller::new(tier, name)), path)
+        };
+        assert_eq!(class(Tier::Worker, "w1", heartbeat), ChannelClass::Sessions);
+        assert_eq!(
+            class(Tier::Worker, "w1", "/swarm.v1.LogBroker/PublishLogs"),
+            ChannelClass::Nodes
+        );
+        assert_eq!(class(Tier::Anonymous, "a", heartbeat), ChannelClass::Anonymous);
+        assert_ne!(class(Tier::ReadOnly, "v", heartbeat), ChannelClass::Sessions);
+        assert_ne!(class(Tier::ReadOnly, "v", "/x"), class(Tier::ReadOnly, "w", "/x"));
     }
 }

@@ -39,11 +39,11 @@ fn quorum_impact(members: &[MemberState], node_id: &str, leaving: &[String]) -> 
         *id != node_id && members.iter().any(|m| m.voter && m.member.node_id == **id)
     };
     let demoting: Vec<&str> = leaving.iter().filter(is_other_voter).map(String::as_str).collect();
-    let also = match demoting.as_slice() {
+    let suffix = match demoting.as_slice() {
         [] => String::new(),
         demoting => format!("; already being demoted: {}", demoting.join(", ")),
     };
-    (Removal::new(members, is_removed), also)
+    (Removal::new(members, is_removed), suffix)
 }
 
 /// Formats the quorum calculation for removing `node_id`, for use in other errors.

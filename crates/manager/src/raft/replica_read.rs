@@ -38,7 +38,7 @@ pub(crate) struct ReplicaReads {
     peers: Peers,
     /// Highest store version that a client of this manager may have observed.
     min_version: Arc<AtomicU64>,
-    managers: Arc<Mutex<Option<CachedStatuses>>>,
+    cached_statuses: Arc<Mutex<Option<CachedStatuses>>>,
 }
 
 /// Manager statuses fetched from a leader.
@@ -51,7 +51,7 @@ struct CachedStatuses {
 impl ReplicaReads {
     /// Creates an instance for the local `store`. `peers` is used to query the leader.
     pub fn new(store: Store, peers: Peers) -> Self {
-        Self { store, peers, min_version: Arc::default(), managers: Arc::default() }
+        Self { store, peers, min_version: Arc::default(), cached_statuses: Arc::default() }
     }
 
     /// Adds the store version to a leader's response.
@@ -68,16 +68,16 @@ impl ReplicaReads {
     }
 
     /// Prepares a local read. Returns `None` if the request must be forwarded to the leader.
-    pub async fn admit(&self, read: Read, leader: &Member) -> Option<ReplicaRead> {
+    pub async fn admit(&self, kind: ReadKind, leader: &Member) -> Option<ReplicaRead> {
         timeout(CATCH_UP_TIMEOUT, self.catch_up()).await.ok()?;
-        let statuses = match read {
-            Read::Nodes => {
+        let statuses = match kind {
+            ReadKind::Nodes => {
                 // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
                 let (reads, leader) = (self.clone(), leader.clone());
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });
                 AbortOnDropHandle::new(statuses).await.ok()??
             }
-            Read::Objects => Arc::default(),
+            ReadKind::Objects => Arc::default(),
         };
         Some(ReplicaRead { statuses })
     }
@@ -97,8 +97,8 @@ impl ReplicaReads {
 
     /// Returns the manager statuses from `leader`, cached for `STATUS_TTL`.
     async fn statuses(&self, leader: &Member) -> Option<Arc<BTreeMap<String, ManagerStatus>>> {
-        let mut managers = self.managers.lock().await;
-        if let Some(cached) = &*managers
+        let mut cache = self.cached_statuses.lock().await;
+        if let Some(cached) = &*cache
             && cached.leader == *leader
             && cached.fetched_at.elapsed() < STATUS_TTL
         {
@@ -107,7 +107,7 @@ impl ReplicaReads {
         let members = managers::fetch_members(&self.peers, leader).await?;
         let statuses = Arc::new(managers::statuses(members));
         let fetched_at = Instant::now();
-        *managers =
+        *cache =
             Some(CachedStatuses { leader: leader.clone(), fetched_at, statuses: statuses.clone() });
         Some(statuses)
     }
@@ -115,14 +115,14 @@ impl ReplicaReads {
 
 /// Kind of objects read by an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Read {
+pub(crate) enum ReadKind {
     /// Nodes. Only the leader tracks manager reachability.
     Nodes,
     /// Objects that are fully contained in the store.
     Objects,
 }
 
-impl Read {
+impl ReadKind {
     /// Classifies `request` if it is read-only and the client allows replica reads.
     pub fn from_request<B>(request: &Request<B>) -> Option<Self> {
         request.headers().contains_key(HEADER).then(|| Self::from_path(request.uri().path()))?
@@ -146,11 +146,11 @@ mod tests {
 
     #[test]
     fn classifies_only_read_only_rpcs() {
-        assert_eq!(Read::from_path("/swarm.v1.Control/ListServices"), Some(Read::Objects));
-        assert_eq!(Read::from_path("/swarm.v1.Watch/Watch"), Some(Read::Objects));
-        assert_eq!(Read::from_path("/swarm.v1.Control/GetNode"), Some(Read::Nodes));
+        assert_eq!(ReadKind::from_path("/swarm.v1.Control/ListServices"), Some(ReadKind::Objects));
+        assert_eq!(ReadKind::from_path("/swarm.v1.Watch/Watch"), Some(ReadKind::Objects));
+        assert_eq!(ReadKind::from_path("/swarm.v1.Control/GetNode"), Some(ReadKind::Nodes));
         for path in ["/swarm.v1.Control/CreateService", "/swarm.v1.Logs/SubscribeLogs", "/x"] {
-            assert_eq!(Read::from_path(path), None, "{path}");
+            assert_eq!(ReadKind::from_path(path), None, "{path}");
         }
     }
 }

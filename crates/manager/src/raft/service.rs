@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::identity::authorize::calling_node;
-use crate::raft::discovery::cause;
+use crate::raft::discovery::status_cause;
 use crate::raft::not_ready::{PeerFailures, PendingCall};
 use crate::raft::peers::Peers;
 
@@ -52,7 +52,7 @@ impl PeerTransport {
             }
             Err(status) => status,
         };
-        let reason = cause(&status);
+        let reason = status_cause(&status);
         let addr = call.failed(&reason);
         Err(match status.code() {
             tonic::Code::Unavailable => TransportError::Unreachable { addr, reason },

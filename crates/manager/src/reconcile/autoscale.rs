@@ -92,7 +92,7 @@ fn recommend(
 ) -> Option<(u64, u128)> {
     let is_running =
         |t: &&Task| t.state() == TaskState::Running && t.desired_state() == TaskState::Running;
-    let running: Vec<&Task> = view.tasks_of_service(&service.id).filter(is_running).collect();
+    let running: Vec<&Task> = view.tasks_by_service(&service.id).filter(is_running).collect();
     let usage = running.iter().map(|t| loads.get(&t.id).map(|load| u128::from(*load)));
     let usage: u128 = usage.sum::<Option<u128>>()?;
     let (count, target) = (running.len() as u128, u128::from(config.cpu_percent));
@@ -132,8 +132,8 @@ pub(crate) async fn run(
         let ids: BTreeSet<&str> = scaled.iter().map(|service| service.id.as_str()).collect();
         let loads = usage.loads(&ids);
         for service in scaled {
-            if let Some(step) = scaler.decide(&view, service, &loads, now) {
-                scale(&store, service, step, now).await?;
+            if let Some(event) = scaler.decide(&view, service, &loads, now) {
+                scale(&store, service, event, now).await?;
             }
         }
     }
@@ -144,7 +144,7 @@ pub(crate) async fn run(
 async fn scale(
     store: &Store,
     snapshot: &Service,
-    step: ScaleEvent,
+    event: ScaleEvent,
     now: i64,
 ) -> Result<(), StoreError> {
     let result = store.transact(now, |tx| {
@@ -153,11 +153,11 @@ async fn scale(
         };
         let mode = service.spec.as_mut().and_then(|s| s.mode.as_mut());
         let Some(Mode::Replicated(mode)) = mode else { return Ok(()) };
-        if mode.replicas != step.from {
+        if mode.replicas != event.from {
             return Ok(());
         }
-        mode.replicas = step.to;
-        service.scale_events.push(step.clone());
+        mode.replicas = event.to;
+        service.scale_events.push(event.clone());
         let excess = service.scale_events.len().saturating_sub(MAX_SCALE_EVENTS);
         service.scale_events.drain(..excess);
         tx.update(service)
@@ -165,7 +165,7 @@ async fn scale(
     match result.await {
         Ok(()) => {
             let name = snapshot.spec_name();
-            tracing::info!(service = name, step.from, step.to, step.reason, "scaled service");
+            tracing::info!(service = name, event.from, event.to, event.reason, "scaled service");
             Ok(())
         }
         Err(error) if error.is_leadership_lost() => Err(error),
@@ -206,8 +206,8 @@ mod tests {
             let replicas = sync_tasks(&store, now);
             let loads = (0..replicas).map(|n| (format!("t{n}"), percent * 10_000_000)).collect();
             let service = store.view().get::<Service>("s").cloned().unwrap();
-            if let Some(step) = scaler.decide(&store.view(), &service, &loads, now) {
-                block_on(scale(&store, &service, step, now)).unwrap();
+            if let Some(event) = scaler.decide(&store.view(), &service, &loads, now) {
+                block_on(scale(&store, &service, event, now)).unwrap();
             }
             counts.push(sync_tasks(&store, now));
         }

@@ -81,7 +81,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    fn at(text: &str) -> i64 {
+    fn parse_nanos(text: &str) -> i64 {
         let time: Timestamp = text.parse().unwrap();
         i64::try_from(time.as_nanosecond()).unwrap()
     }
@@ -95,12 +95,18 @@ mod tests {
     fn evaluates_schedule_in_its_time_zone() {
         let berlin = schedule("30 7 * * mon-fri", "Europe/Berlin").unwrap();
         // A Thursday in winter, and a Friday in summer.
-        let winter = berlin.next_after(at("2026-12-17T00:00:00Z")).unwrap();
-        let summer = berlin.next_after(at("2026-07-03T00:00:00Z")).unwrap();
-        assert_eq!((winter, summer), (at("2026-12-17T06:30:00Z"), at("2026-07-03T05:30:00Z")));
+        let winter = berlin.next_after(parse_nanos("2026-12-17T00:00:00Z")).unwrap();
+        let summer = berlin.next_after(parse_nanos("2026-07-03T00:00:00Z")).unwrap();
+        assert_eq!(
+            (winter, summer),
+            (parse_nanos("2026-12-17T06:30:00Z"), parse_nanos("2026-07-03T05:30:00Z"))
+        );
         assert_eq!(berlin.format_time(winter), "2026-12-17 07:30 CET");
         let utc = schedule("*/5 * * * *", "").unwrap();
-        assert_eq!(utc.next_after(at("2026-12-17T00:05:00Z")), Some(at("2026-12-17T00:10:00Z")));
+        assert_eq!(
+            utc.next_after(parse_nanos("2026-12-17T00:05:00Z")),
+            Some(parse_nanos("2026-12-17T00:10:00Z"))
+        );
     }
 
     #[test]
@@ -109,7 +115,7 @@ mod tests {
         for (day, before) in
             [("spring", "2026-03-28T12:00:00Z"), ("autumn", "2026-10-24T12:00:00Z")]
         {
-            let first = at(before);
+            let first = parse_nanos(before);
             assert_eq!(
                 night.count(night.next_after(first).unwrap(), first + 86_400 * SECOND),
                 1,

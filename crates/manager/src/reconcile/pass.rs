@@ -136,7 +136,7 @@ impl<'a> Pass<'a> {
     fn stored_tasks(&self, service_id: &str) -> Rc<[&'a Task]> {
         let mut recent = self.recent.borrow_mut();
         if recent.0 != service_id {
-            *recent = (service_id.to_owned(), self.view.tasks_of_service(service_id).collect());
+            *recent = (service_id.to_owned(), self.view.tasks_by_service(service_id).collect());
         }
         Rc::clone(&recent.1)
     }
@@ -145,7 +145,7 @@ impl<'a> Pass<'a> {
     pub(crate) fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
         let moved = self.moved_to.get(node_id).into_iter().flatten();
         let moved = moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id == node_id);
-        self.overlaid(self.view.tasks_of_node(node_id)).chain(moved)
+        self.overlaid(self.view.tasks_by_node(node_id)).chain(moved)
     }
 
     fn overlaid<'s>(

@@ -24,7 +24,7 @@ pub(crate) fn current_number(service: &Service) -> u64 {
 }
 
 /// Returns the spec of revision `number` with the current replica count. The error lists the available revisions.
-pub(crate) fn spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
+pub(crate) fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
     let revision = service.history.iter().find(|revision| revision.number == number);
     let Some(spec) = revision.and_then(|revision| revision.spec.as_ref()) else {
         let numbers = service.history.iter().map(|revision| revision.number.to_string());
@@ -77,7 +77,7 @@ mod tests {
         let service =
             service_after([spec_with(1, 1), spec_with(2, 1), spec_with(2, 5)].into_iter());
         assert_eq!(current_number(&service), 3);
-        assert_eq!(spec(&service, 1), Ok(spec_with(0, 5)));
+        assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 5)));
         assert_eq!(service.previous_spec, Some(spec_with(2, 1)));
     }
 
@@ -85,10 +85,12 @@ mod tests {
     fn prunes_oldest_revisions_and_lists_available() {
         let service = service_after((1..=12).map(|image| spec_with(image, 1)));
         assert_eq!(service.history.len(), MAX_REVISIONS);
-        let error = spec(&service, 2).unwrap_err();
+        let error = restore_spec(&service, 2).unwrap_err();
         assert!(error.contains("current version is 13; available versions: 3, 4,"), "{error}");
         assert!(
-            spec(&service_after(std::iter::empty()), 1).unwrap_err().contains("never been updated")
+            restore_spec(&service_after(std::iter::empty()), 1)
+                .unwrap_err()
+                .contains("never been updated")
         );
     }
 }

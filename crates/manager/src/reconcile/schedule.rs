@@ -69,12 +69,12 @@ fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
 fn assign(pass: &mut Pass<'_>, pools: &mut Option<Pools>, pending: &PendingTasks) {
     let mut cluster = pass.cache.take_cluster();
     apply_pending(pass, &mut cluster);
-    decide(pass, pools, pending, &mut cluster);
+    place_tasks(pass, pools, pending, &mut cluster);
     revert_pending(pass, &mut cluster);
     pass.cache.restore_cluster(cluster);
 }
 
-fn decide(
+fn place_tasks(
     pass: &mut Pass<'_>,
     pools: &mut Option<Pools>,
     pending: &PendingTasks,

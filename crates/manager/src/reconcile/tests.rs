@@ -191,18 +191,18 @@ impl World {
     }
 
     pub(crate) fn tasks(&self, service: &str) -> Vec<Task> {
-        let mut tasks: Vec<Task> = self.store.view().tasks_of_service(service).cloned().collect();
+        let mut tasks: Vec<Task> = self.store.view().tasks_by_service(service).cloned().collect();
         tasks.sort_by_key(|t| t.id.clone());
         tasks
     }
 
-    pub(crate) fn live(&self, service: &str) -> Vec<Task> {
+    pub(crate) fn live_tasks(&self, service: &str) -> Vec<Task> {
         let mut tasks = self.tasks(service);
         tasks.retain(|t| t.desired_state() <= TaskState::Running && !t.is_terminal());
         tasks
     }
 
-    pub(crate) fn running(&self, service: &str) -> usize {
+    pub(crate) fn running_count(&self, service: &str) -> usize {
         self.tasks(service).iter().filter(|t| t.state() == TaskState::Running).count()
     }
 

@@ -16,7 +16,7 @@ const LEVELS: [(usize, usize); 3] = [(1, 120), (12, 180), (10, 144)];
 #[derive(Clone, Copy, Debug, Default)]
 struct PackedSample {
     /// Seconds since the epoch.
-    at: u32,
+    timestamp: u32,
     values: [f32; VALUE_COUNT],
 }
 
@@ -31,13 +31,13 @@ impl PackedSample {
             sample.disk_bytes,
             sample.disk_total,
         ];
-        Self { at: seconds(at), values: values.map(|value| value as f32) }
+        Self { timestamp: clamp_seconds(at), values: values.map(|value| value as f32) }
     }
 
     fn unpack(&self) -> UsageSample {
         let [cpus, memory, received, sent, disk, total] = self.values.map(|value| value as u64);
         UsageSample {
-            timestamp: Some(Timestamp { seconds: self.at.into(), nanos: 0 }),
+            timestamp: Some(Timestamp { seconds: self.timestamp.into(), nanos: 0 }),
             nano_cpus: cpus,
             memory_bytes: memory,
             rx_rate: received,
@@ -48,8 +48,8 @@ impl PackedSample {
     }
 }
 
-fn seconds(at: i64) -> u32 {
-    u32::try_from(at.max(0)).unwrap_or(u32::MAX)
+fn clamp_seconds(secs: i64) -> u32 {
+    u32::try_from(secs.max(0)).unwrap_or(u32::MAX)
 }
 
 /// Samples at one resolution.
@@ -76,7 +76,7 @@ impl Level {
         }
         let values = std::mem::take(&mut self.sum).map(|sum| sum / self.count as f32);
         self.count = 0;
-        let mean = PackedSample { at: sample.at, values };
+        let mean = PackedSample { timestamp: sample.timestamp, values };
         if self.samples.len() == capacity {
             self.samples.pop_front();
         } else if self.samples.is_empty() {
@@ -103,12 +103,13 @@ impl History {
 
     /// Returns the samples since `from` (seconds since the epoch), oldest first, at the highest available resolution.
     pub fn since(&self, from: i64) -> Vec<UsageSample> {
-        let (from, mut until) = (seconds(from), u32::MAX);
+        let (from, mut until) = (clamp_seconds(from), u32::MAX);
         let mut newest_first = Vec::new();
         for level in &self.0 {
-            let in_range = level.samples.iter().rev().filter(|s| s.at >= from && s.at < until);
+            let in_range =
+                level.samples.iter().rev().filter(|s| s.timestamp >= from && s.timestamp < until);
             newest_first.extend(in_range.map(PackedSample::unpack));
-            until = level.samples.front().map_or(until, |oldest| oldest.at.min(until));
+            until = level.samples.front().map_or(until, |oldest| oldest.timestamp.min(until));
         }
         newest_first.reverse();
         newest_first

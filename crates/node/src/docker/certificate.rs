@@ -12,7 +12,7 @@ use swarm_ca::{ApiTls, new_csr};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::port::find;
+use super::port::find_client;
 use crate::address::interfaces;
 
 /// Interval between checks of the host's names and the renewal time. Timers do not advance while the host is suspended.
@@ -99,7 +99,7 @@ impl CertificateRenewer {
         let response = response.map_err(|_| "timed out waiting for a manager".to_owned())?;
         let response = response.map_err(|status| status.message().to_owned())?.into_inner();
         let state = self.session.clone();
-        let find = move |digest: &str| find(&state.borrow(), digest);
+        let find = move |digest: &str| find_client(&state.borrow(), digest);
         let tls = ApiTls::new(&response.certificate_pem, &key, Arc::new(find));
         self.tls.send_replace(Some(tls.map_err(|error| error.to_string())?));
         let missing = self.names.iter().filter(|name| !response.names.contains(name));

@@ -97,11 +97,11 @@ impl Listener for HostSocket {
             return None;
         }
         let account = Some(self.budgets.account(peer.caller(tier)));
-        let is_busy = permit.activity.busy();
-        let until = permit.activity.evicted.clone();
+        let is_busy = permit.activity.busy_flag();
+        let eviction = permit.activity.evicted.clone();
         let evicted = Box::pin(permit.activity.evicted.clone().cancelled_owned());
         let stream = HostConnection { stream: incoming, evicted, permit, has_responded: false };
-        Some(ClientConn { stream, access, user: None, account, is_busy, evicted: until })
+        Some(ClientConn { stream, access, user: None, account, is_busy, evicted: eviction })
     }
 
     fn dup_socket(connection: &HostConnection) -> Option<UnixStream> {

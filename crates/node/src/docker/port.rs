@@ -38,7 +38,7 @@ const PLAINTEXT_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// Returns the client with this certificate digest from the latest session message.
-pub fn find(session: &SessionState, digest: &str) -> Option<ApiClient> {
+pub fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
     session.client(|client| client.digest == digest).cloned()
 }
 
@@ -53,7 +53,7 @@ pub struct Port {
     /// Connections by client certificate digest.
     connections: ConnectionLimit<String>,
     /// Receives `swarmctl` connections.
-    calls: mpsc::Sender<AcceptedConnection>,
+    grpc_connections: mpsc::Sender<AcceptedConnection>,
     budgets: Budgets,
 }
 
@@ -64,7 +64,7 @@ impl Port {
         access: Access,
         tls: watch::Receiver<Option<ApiTls>>,
         session: watch::Receiver<SessionState>,
-        calls: mpsc::Sender<AcceptedConnection>,
+        grpc_connections: mpsc::Sender<AcceptedConnection>,
         budgets: &Budgets,
     ) -> Self {
         let handshakes =
@@ -78,7 +78,7 @@ impl Port {
             session,
             handshakes,
             connections,
-            calls,
+            grpc_connections,
             budgets: budgets.clone(),
         }
     }
@@ -91,24 +91,25 @@ impl Port {
     ) -> Result<Option<ClientConn<ClientConnection>>, CaError> {
         let rejected = |reason: &str| CaError::Handshake(reason.to_owned());
         let mut first = [0];
-        let read = tcp.peek(&mut first).await.map_err(|error| rejected(&error.to_string()))?;
-        if read > 0 && first[0] != HANDSHAKE_RECORD {
+        let bytes_read =
+            tcp.peek(&mut first).await.map_err(|error| rejected(&error.to_string()))?;
+        if bytes_read > 0 && first[0] != HANDSHAKE_RECORD {
             reject_plaintext(tcp).await;
             return Err(rejected("client did not use TLS"));
         }
         let tls = self.tls.borrow().clone();
         let tls = tls.ok_or_else(|| rejected("this node has no server certificate yet"))?;
-        let address = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
-        let handshake = address.run(async move { ClientConnection::accept(&tls, tcp).await });
+        let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
+        let handshake = account.run(async move { ClientConnection::accept(&tls, tcp).await });
         let mut connection =
             handshake.await.ok_or_else(|| rejected("the daemon is stopping"))??;
-        let client = find(&self.session.borrow(), connection.digest());
+        let client = find_client(&self.session.borrow(), connection.digest());
         let client = client.ok_or_else(|| rejected("the client was removed"))?;
         let is_swarmctl = connection.is_grpc();
         if is_swarmctl && self.access == Access::ReadOnly {
             return Err(rejected("swarmctl cannot use a read-only port"));
         }
-        let Some(permit) = self.connections.acquire_share(client.digest.clone()) else {
+        let Some(permit) = self.connections.acquire_fair(client.digest.clone()) else {
             // Reading the request first keeps the kernel from discarding the response on close.
             if !is_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
                 let _ = connection.write_all(TOO_MANY_CONNECTIONS).await;
@@ -119,7 +120,7 @@ impl Port {
         let caller = callers::client_caller(&client, self.access == Access::ReadOnly);
         let account = self.budgets.account(caller);
         tracing::debug!(client = client.name, is_swarmctl, "client connected");
-        let (is_busy, evicted) = (permit.activity.busy(), permit.activity.evicted.clone());
+        let (is_busy, evicted) = (permit.activity.busy_flag(), permit.activity.evicted.clone());
         if is_swarmctl {
             // `swarmctl` closes its connection after its last request.
             permit.activity.mark_busy();
@@ -132,7 +133,8 @@ impl Port {
         });
         if is_swarmctl {
             // A closed channel means that the daemon is stopping.
-            let _ = self.calls.send(AcceptedConnection { stream, account, evicted }).await;
+            let _ =
+                self.grpc_connections.send(AcceptedConnection { stream, account, evicted }).await;
             return Ok(None);
         }
         let user = Some(User { client, remote_addr });
@@ -153,7 +155,7 @@ async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiCli
     let remaining =
         u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);
     tokio::select! {
-        _ = session.wait_for(|session| find(session, &client.digest).is_none()) => {}
+        _ = session.wait_for(|session| find_client(session, &client.digest).is_none()) => {}
         () = sleep(Duration::from_nanos(remaining)) => {}
     }
 }

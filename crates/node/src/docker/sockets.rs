@@ -50,7 +50,7 @@ struct SocketSpec {
 }
 
 /// Returns the socket paths for tasks. The task sockets are in a directory that other host users cannot access.
-pub fn for_tasks(args: &Args) -> DockerSockets {
+pub fn task_sockets(args: &Args) -> DockerSockets {
     let dir = socket_dir(args);
     DockerSockets {
         full: dir.join("full.sock"),
@@ -66,7 +66,7 @@ fn socket_dir(args: &Args) -> PathBuf {
 }
 
 fn socket_specs(args: &Args) -> Vec<SocketSpec> {
-    let DockerSockets { full, read_only, host: primary, .. } = for_tasks(args);
+    let DockerSockets { full, read_only, host: primary, .. } = task_sockets(args);
     let task = |path, access| SocketSpec { path, access, is_for_tasks: true, is_optional: false };
     let host =
         |path, access, is_optional| SocketSpec { path, access, is_for_tasks: false, is_optional };

@@ -19,12 +19,16 @@ const OS_RELEASE: &str = "/etc/os-release";
 /// Collects the system information. Generates the daemon ID on first start.
 pub async fn collect(host: &Host) -> Result<SystemInfo> {
     let root = host.args.state_dir.clone();
-    let read = move || -> io::Result<_> {
+    let load = move || -> io::Result<_> {
         let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
-        Ok((load_or_create_id(&root.join(ID_FILE))?, distribution(&release), file_system(&root)))
+        Ok((
+            load_or_create_id(&root.join(ID_FILE))?,
+            distribution(&release),
+            filesystem_type(&root),
+        ))
     };
-    let read = tokio::task::spawn_blocking(read).await?;
-    let (id, distribution, filesystem) = read.context("failed to read or write daemon ID")?;
+    let result = tokio::task::spawn_blocking(load).await?;
+    let (id, distribution, filesystem) = result.context("failed to read or write daemon ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to get kernel release")?;
     let args = &host.args;
     let insecure = args.registry_access().insecure;
@@ -46,12 +50,12 @@ pub async fn collect(host: &Host) -> Result<SystemInfo> {
         filesystem,
         insecure_registries: insecure.iter().map(registry_name).collect(),
         describe: Box::new(move || node_info.describe()),
-        assignments: Box::new(move || assigned(local_state.borrow().as_ref())),
+        assignments: Box::new(move || node_assignments(local_state.borrow().as_ref())),
         record_audit: Box::new(move |event| audit.record(event)),
     })
 }
 
-fn assigned(local_state: Option<&LocalState>) -> NodeAssignments {
+fn node_assignments(local_state: Option<&LocalState>) -> NodeAssignments {
     let Some(local_state) = local_state else { return NodeAssignments::default() };
     NodeAssignments { tasks: local_state.tasks(), networks: local_state.networks() }
 }
@@ -94,7 +98,7 @@ fn distribution(release: &str) -> [String; 2] {
 }
 
 /// Returns the filesystem type of `dir`, using Docker's names.
-fn file_system(dir: &Path) -> String {
+fn filesystem_type(dir: &Path) -> String {
     let names: [(FsType, &str); 5] = [
         (statfs::EXT4_SUPER_MAGIC, "extfs"),
         (statfs::XFS_SUPER_MAGIC, "xfs"),

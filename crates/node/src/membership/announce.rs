@@ -32,8 +32,8 @@ impl AnnounceService {
             Some(_) => self.managers.settings().await.advertise_addr,
             None => String::new(),
         };
-        let moved = self.managers.address_book().addresses().into_iter();
-        let managers = moved.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect();
+        let addresses = self.managers.address_book().addresses().into_iter();
+        let managers = addresses.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect();
         Ok(AnnounceResponse { node_id: self.managers.local_id(), addr, managers })
     }
 }

@@ -82,7 +82,7 @@ impl Membership {
         }
         member.stop().await;
         drop(member);
-        let non_empty = |message: String| (!message.is_empty()).then_some(message);
+        let non_empty = |value: String| (!value.is_empty()).then_some(value);
         let addresses = force::AddressOverrides {
             listen: non_empty(request.listen_addr),
             advertise: non_empty(request.advertise_addr),
@@ -138,13 +138,13 @@ impl Membership {
         mode: Option<Mode>,
     ) -> Result<Member, Status> {
         let host = &self.host;
-        let started = async {
+        let startup = async {
             let listener = bind(&settings).await?;
             host.state.save_identity(&identity)?;
             host.state.save_settings(&settings)?;
             Member::start(host, identity, settings, listener, mode).await
         };
-        match started.await {
+        match startup.await {
             Ok(member) => Ok(member),
             Err(error) => {
                 if let Err(error) = host.state.wipe() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_api::raft_membership_client::RaftMembershipClient;
 use swarm_api::{Config, Network, Node, NodeRole, RaftLeaveRequest, Secret, Service};
-use swarm_manager::raft::discovery::cause;
+use swarm_manager::raft::discovery::status_cause;
 use swarm_manager::{Manager, Removal, View};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
@@ -116,7 +116,7 @@ async fn leave_voters(member: &Member) -> Result<(), String> {
                 Ok(Ok(Err(status))) if status.code() == Code::FailedPrecondition => {
                     return Err(status.message().to_owned());
                 }
-                Ok(Ok(Err(status))) => reason = format!("{addr}: {}", cause(&status)),
+                Ok(Ok(Err(status))) => reason = format!("{addr}: {}", status_cause(&status)),
                 Ok(Err(_)) => {
                     reason = format!("{addr}: no response within {} s", REQUEST_TIMEOUT.as_secs())
                 }
@@ -147,8 +147,8 @@ fn leave_error(QuorumImpact { removal, is_role_changing }: &QuorumImpact) -> Str
         0 => "Removing the last manager erases all current state of the swarm. Use `--force` to \
               ignore this message."
             .to_owned(),
-        left => format!(
-            "Removing this node leaves {left} managers out of {}. Without a Raft quorum your swarm \
+        remaining => format!(
+            "Removing this node leaves {remaining} managers out of {}. Without a Raft quorum your swarm \
              will be inaccessible. Demote it first, or use `--force` to suppress this message.",
             removal.managers
         ),

@@ -141,9 +141,11 @@ impl KnownManagers {
         let results = match self.local().await {
             Some(manager) => manager.set_managers(addrs).await,
             None => {
-                let (credentials, book) = (self.credentials.clone(), self.address_book.clone());
+                let (credentials, address_book) =
+                    (self.credentials.clone(), self.address_book.clone());
                 // A worker only queries and has no address to announce.
-                let announcer = Announcer { credentials, book, advertise_addr: String::new() };
+                let announcer =
+                    Announcer { credentials, address_book, advertise_addr: String::new() };
                 announcer.announce(addrs.iter().map(Target::any).collect(), &[]).await
             }
         };

@@ -80,8 +80,8 @@ impl Member {
         let remotes = other_managers(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
         if member.identity().role == NodeRole::Manager {
-            let started = member.inner.start_manager(Mode::Restart { remotes }).await;
-            started.with_context(|| {
+            let result = member.inner.start_manager(Mode::Restart { remotes }).await;
+            result.with_context(|| {
                 format!(
                     "failed to start the manager (if no other manager has the state in {}, run \
                      'swarmd recover' to restore the cluster from a snapshot)",
@@ -144,7 +144,7 @@ impl Member {
             dns: network::dns_config(host, TASK_DNS_DIR)?,
             disk: host.disk.clone(),
             attachments: host.attachments.clone(),
-            docker_sockets: docker::for_tasks(&host.args),
+            docker_sockets: docker::task_sockets(&host.args),
         })
         .await?;
         host.exit_on_failure(agent.fatal());
@@ -256,12 +256,12 @@ impl Member {
     pub async fn stop(&self) {
         let Inner { host, managers, agent, cancel, .. } = &*self.inner;
         let manager = managers.take_local().await;
-        let hand_over = async {
+        let shutdown_manager = async {
             if let Some(manager) = manager {
                 manager.shutdown().await;
             }
         };
-        tokio::join!(agent.stop(), hand_over);
+        tokio::join!(agent.stop(), shutdown_manager);
         cancel.cancel();
         self.tracker.close();
         self.tracker.wait().await;
@@ -296,7 +296,7 @@ impl Inner {
                 key_store: Arc::new(key_store),
                 snapshots: state.snapshots(),
             }),
-            book: self.managers.address_book().clone(),
+            address_book: self.managers.address_book().clone(),
         };
         let manager = self.managers.start_local(config, mode).await?;
         self.host.manager_routes.set(manager.routes());

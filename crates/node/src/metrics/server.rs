@@ -107,9 +107,10 @@ impl MetricsServer {
             let Some(permit) = limit.acquire(origin(remote.ip())) else { continue };
             let (exporter, auth) = (exporter.clone(), self.auth.clone());
             let tls = self.tls.borrow().clone();
-            let account = self.budgets.account(Caller::address(Tier::AnonymousHttp, remote.ip()));
+            let account =
+                self.budgets.account(Caller::from_address(Tier::AnonymousHttp, remote.ip()));
             tokio::spawn(async move {
-                let is_busy = permit.activity.busy();
+                let is_busy = permit.activity.busy_flag();
                 let connection =
                     account.run(handshake(tcp, tls, exporter, auth, account.clone(), is_busy));
                 // Close connections that exceed the maximum age.

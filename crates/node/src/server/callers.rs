@@ -24,7 +24,7 @@ pub fn client_caller(client: &ApiClient, is_read_only_port: bool) -> Caller {
 /// Returns the budget owner for a connection on the cluster port.
 pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionState) -> Caller {
     let Identity::Node { node_id, role, .. } = identity else {
-        return Caller::address(Tier::Anonymous, remote.ip());
+        return Caller::from_address(Tier::Anonymous, remote.ip());
     };
     // A demoted manager still has a manager certificate. Without a session, only the certificate can be checked.
     let is_listed = session

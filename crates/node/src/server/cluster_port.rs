@@ -99,7 +99,7 @@ impl ClusterPort {
     ) -> Option<LimitedConnection> {
         let _ = tcp.set_nodelay(true);
         let credentials = self.credentials.clone();
-        let account = self.budgets.account(Caller::address(Tier::Handshake, remote.ip()));
+        let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
         let handshake = account.run(async move { Connection::accept(&credentials, tcp).await });
         // The client retries if its handshake is evicted.
         let connection = permit.activity.evicted.run_until_cancelled(handshake).await??;

@@ -109,8 +109,8 @@ fn estimate(fields: &HashMap<usize, Field>, mut data: &[u8], depth: usize) -> Op
             5 => 4,
             _ => return None,
         };
-        let (value, rest) = data.split_at_checked(length)?;
-        data = rest;
+        let (value, remaining) = data.split_at_checked(length)?;
+        data = remaining;
         let Some(field) = fields.get(&number) else { continue };
         total += field.element_bytes * if field.is_packed { length.max(1) } else { 1 };
         if let Some(nested) = SCHEMA.get(&field.type_name) {

@@ -123,7 +123,7 @@ pub async fn call<S>(account: Account, service: S, request: Request<Body>) -> Re
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
-    let served = account.clone().serve(Protocol::Grpc, request, |request| async move {
+    let result = account.clone().serve(Protocol::Grpc, request, |request| async move {
         let reserved = decoded_size::reserve(&account, request.map(Body::new)).await;
         let (request, _decoded) = match reserved {
             Ok(reserved) => reserved,
@@ -132,7 +132,7 @@ where
         let Ok(response) = service.oneshot(request).await;
         response
     });
-    match served.await {
+    match result.await {
         Ok(response) => response.map(Body::new),
         Err(exceeded) => Status::from(exceeded).into_http(),
     }

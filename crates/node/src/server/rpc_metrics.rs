@@ -71,10 +71,10 @@ mod tests {
         for undefined in ["/swarm.v1.Control/Nonsense", "/x"] {
             metrics.record(normalize_path(undefined), &not_found, second);
         }
-        let both = RpcStats { count: 2, latency: second * 2 };
-        let one = RpcStats { count: 1, latency: second };
-        let expected = [(path, Code::Ok, one), (path, Code::NotFound, both)];
+        let two_calls = RpcStats { count: 2, latency: second * 2 };
+        let one_call = RpcStats { count: 1, latency: second };
+        let expected = [(path, Code::Ok, one_call), (path, Code::NotFound, two_calls)];
         assert_eq!(metrics.snapshot()[..2], expected);
-        assert_eq!(metrics.snapshot()[2..], [(UNKNOWN_PATH, Code::NotFound, both)]);
+        assert_eq!(metrics.snapshot()[2..], [(UNKNOWN_PATH, Code::NotFound, two_calls)]);
     }
 }

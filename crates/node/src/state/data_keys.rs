@@ -63,11 +63,11 @@ impl DataKeyFile {
         if !self.keys.is_rotating() {
             return Ok(());
         }
-        Self { epoch: self.epoch, keys: self.keys.newest() }.write(vault)
+        Self { epoch: self.epoch, keys: self.keys.without_old_keys() }.write(vault)
     }
 
     fn write(&self, vault: &Vault) -> Result<(), VaultError> {
-        let keys = self.keys.bytes();
+        let keys = self.keys.to_bytes();
         let mut bytes = Zeroizing::new(Vec::with_capacity(EPOCH_BYTES + keys.len()));
         bytes.extend_from_slice(&self.epoch.to_le_bytes());
         bytes.extend_from_slice(&keys);
@@ -99,11 +99,11 @@ mod tests {
         assert!(read(&vault).start_rotation(&vault, 0).unwrap().is_none());
         let second = read(&vault).start_rotation(&vault, 4).unwrap().unwrap();
         assert_ne!(second, first);
-        assert_eq!(*read(&vault).keys.bytes(), [*second, *first].concat());
+        assert_eq!(*read(&vault).keys.to_bytes(), [*second, *first].concat());
         // A rotation in progress is finished first, even if a newer epoch is requested.
         assert_eq!(read(&vault).start_rotation(&vault, 5).unwrap().unwrap(), second);
         read(&vault).finish_rotation(&vault).unwrap();
-        assert_eq!(*read(&vault).keys.bytes(), *second);
+        assert_eq!(*read(&vault).keys.to_bytes(), *second);
         assert!(read(&vault).start_rotation(&vault, 4).unwrap().is_none());
         assert_ne!(read(&vault).start_rotation(&vault, 5).unwrap().unwrap(), second);
     }

@@ -80,7 +80,7 @@ impl Vault {
 
     /// Returns whether any secret requires the unlock key to be read.
     pub fn is_locked(&self) -> Result<bool, VaultError> {
-        match self.check(&[]) {
+        match self.check_readable(&[]) {
             Err(VaultError::Locked) if self.state.lock().lock.is_none() => Ok(true),
             Ok(()) | Err(VaultError::Locked) => Ok(false),
             Err(error) => Err(error),
@@ -88,7 +88,7 @@ impl Vault {
     }
 
     /// Verifies that all secrets can be read with `keys`.
-    fn check(&self, keys: &[WrapKey]) -> Result<(), VaultError> {
+    fn check_readable(&self, keys: &[WrapKey]) -> Result<(), VaultError> {
         for name in self.secrets {
             self.open(name, keys)?;
         }
@@ -102,7 +102,7 @@ impl Vault {
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), VaultError> {
         let file = self.lock_file()?;
         let keys = self.unwrap_keys(&file, key)?;
-        self.check(&keys).map_err(|error| match error {
+        self.check_readable(&keys).map_err(|error| match error {
             VaultError::Locked => VaultError::InvalidKey,
             other => other,
         })?;

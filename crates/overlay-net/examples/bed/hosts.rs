@@ -30,17 +30,17 @@ pub struct Host {
 impl Testbed {
     pub async fn new() -> BenchResult<Self> {
         let (_rfs_guard, dir) = (RfsGuard::enable(), tempfile::tempdir()?);
-        let mut bed = Self { _rfs_guard, dir, hosts: vec![] };
-        let hub = Links::open(&NetNs::create(&bed.dir.path().join("hub")).await?).await?;
+        let mut testbed = Self { _rfs_guard, dir, hosts: vec![] };
+        let hub = Links::open(&NetNs::create(&testbed.dir.path().join("hub")).await?).await?;
         let bridge = hub.add_bridge("br0").await?;
         for number in 0..2 {
-            let host = bed.host(&hub, bridge, number).await?;
-            bed.hosts.push(host);
+            let host = testbed.create_host(&hub, bridge, number).await?;
+            testbed.hosts.push(host);
         }
-        Ok(bed)
+        Ok(testbed)
     }
 
-    async fn host(&self, hub: &Links, bridge: u32, number: u8) -> BenchResult<Host> {
+    async fn create_host(&self, hub: &Links, bridge: u32, number: u8) -> BenchResult<Host> {
         let name = format!("host{number}");
         let path = self.dir.path().join(&name);
         let ns = NetNs::create(&path).await?;

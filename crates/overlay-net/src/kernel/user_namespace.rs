@@ -36,7 +36,7 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     let start = u32::try_from(hasher.finish() % u64::from(ranges)).unwrap_or_default();
     let candidates =
         (start..ranges).chain(0..start).map(|range| POOL.start + range * IDS_PER_CONTAINER);
-    candidates.into_iter().find(|first| !in_use.contains(first))
+    candidates.into_iter().find(|base_uid| !in_use.contains(base_uid))
 }
 
 /// Creates a network namespace in a new user namespace mapped to host IDs starting at `first`. Only call this from a
@@ -45,11 +45,11 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
 /// Creating a user namespace requires a single-threaded process. The helper process never blocks and shares the file
 /// descriptor table instead of copying it, so killing the daemon cannot leave behind a process that holds its locks and
 /// ports.
-pub(crate) fn create(first: u32) -> io::Result<File> {
+pub(crate) fn create(base_uid: u32) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
-    let mut args = ChildArgs { first, network: Err(Errno::ESRCH) };
+    let mut args = ChildArgs { base_uid, network: Err(Errno::ESRCH) };
     let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
     // The kernel marks the shared address space as non-dumpable when the child changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
@@ -63,7 +63,7 @@ pub(crate) fn create(first: u32) -> io::Result<File> {
     for map in ["uid_map", "gid_map"] {
         fs::write(
             format!("/proc/{}/{map}", guard.pid),
-            format!("0 {first} {IDS_PER_CONTAINER}\n"),
+            format!("0 {base_uid} {IDS_PER_CONTAINER}\n"),
         )?;
     }
     Ok(network)
@@ -71,7 +71,7 @@ pub(crate) fn create(first: u32) -> io::Result<File> {
 
 /// Input and output of [`child_main`].
 struct ChildArgs {
-    first: u32,
+    base_uid: u32,
     /// The new network namespace.
     network: Result<RawFd, Errno>,
 }
@@ -98,10 +98,10 @@ extern "C" fn child_main(args: *mut c_void) -> c_int {
     // are integers or a static string.
     unsafe {
         let args = &mut *args.cast::<ChildArgs>();
-        let first = args.first;
+        let base_uid = args.base_uid;
         let succeeded = libc::prctl(libc::PR_SET_SECUREBITS, KEEP_CAPABILITIES) == 0
-            && libc::syscall(libc::SYS_setresgid, first, first, first) == 0
-            && libc::syscall(libc::SYS_setresuid, first, first, first) == 0
+            && libc::syscall(libc::SYS_setresgid, base_uid, base_uid, base_uid) == 0
+            && libc::syscall(libc::SYS_setresuid, base_uid, base_uid, base_uid) == 0
             && libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) == 0;
         args.network = if succeeded {
             let flags = libc::O_RDONLY | libc::O_CLOEXEC;

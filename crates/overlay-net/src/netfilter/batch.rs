@@ -99,7 +99,7 @@ impl Batch {
             set_count: 0,
             family: libc::NFPROTO_IPV4 as u8,
         };
-        batch.frame(libc::NFNL_MSG_BATCH_BEGIN, 0);
+        batch.push_delimiter(libc::NFNL_MSG_BATCH_BEGIN, 0);
         batch
     }
 
@@ -281,14 +281,14 @@ impl Batch {
     }
 
     /// Adds a batch begin or batch end message.
-    fn frame(&mut self, kind: libc::c_int, sequence: u32) {
+    fn push_delimiter(&mut self, kind: libc::c_int, sequence: u32) {
         let header = (libc::NFPROTO_UNSPEC as u8, libc::NFNL_SUBSYS_NFTABLES as u16);
         self.buffer.netfilter_message(kind as u16, 0, sequence, header, |_| {});
     }
 
     /// Commits the transaction in the calling thread's namespace.
     pub fn commit_in_current_ns(self) -> io::Result<()> {
-        self.commit(&Socket::open_here(SockProtocol::NetlinkNetFilter)?)
+        self.commit(&Socket::open_in_current_ns(SockProtocol::NetlinkNetFilter)?)
     }
 
     /// Sends the transaction and waits for the acknowledgment.
@@ -297,7 +297,7 @@ impl Batch {
             return Ok(());
         }
         self.buffer.finish(self.last_offset, self.sequence);
-        self.frame(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
+        self.push_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;
         socket.receive(self.sequence, |_| {})
     }

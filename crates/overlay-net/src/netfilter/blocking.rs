@@ -58,15 +58,15 @@ struct Chain {
     table: String,
     name: String,
     /// Whether the chain's default policy is drop.
-    drops: bool,
+    has_drop_policy: bool,
 }
 
 /// Returns the chains that block `traffic`, formatted as `ip filter FORWARD`. Tables with a rule that references the
 /// traffic are skipped, because they handle it deliberately.
 pub(super) fn blocking_chains(socket: &Socket, traffic: Traffic) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for Chain { family, table, name, drops } in chains(socket, traffic.hook())? {
-        let (mut is_referenced, mut blocks) = (false, drops);
+    for Chain { family, table, name, has_drop_policy } in chains(socket, traffic.hook())? {
+        let (mut is_referenced, mut blocks) = (false, has_drop_policy);
         dump(socket, GET_RULE, (family.0, Some(&table)), |_, rule| {
             if string_attribute(rule, NFTA_RULE_TABLE).as_ref() == Some(&table) {
                 is_referenced |= traffic.is_referenced(rule);
@@ -96,8 +96,8 @@ fn chains(socket: &Socket, hook: libc::c_int) -> io::Result<Vec<Chain>> {
             && table != TABLE
         {
             let policy = find_attribute(chain, NFTA_CHAIN_POLICY).and_then(parse_u32);
-            let drops = policy == Some(libc::NF_DROP as u32);
-            chains.push(Chain { family: *family, table, name, drops });
+            let has_drop_policy = policy == Some(libc::NF_DROP as u32);
+            chains.push(Chain { family: *family, table, name, has_drop_policy });
         }
     })?;
     Ok(chains)

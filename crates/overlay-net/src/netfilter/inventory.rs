@@ -25,7 +25,7 @@ pub(super) struct Inventory(BTreeMap<String, u64>);
 struct Kind {
     request: u16,
     /// Type name used in messages.
-    title: &'static str,
+    label: &'static str,
     /// Attribute that contains the object name.
     name: u16,
     /// Attribute that contains the reference count. Excluded from the digest because it changes with other objects.
@@ -35,15 +35,15 @@ struct Kind {
 const KINDS: [Kind; 4] = [
     Kind {
         request: GET_CHAIN,
-        title: "chain",
+        label: "chain",
         name: NFTA_CHAIN_NAME,
         use_count: Some(NFTA_CHAIN_USE),
     },
-    Kind { request: GET_RULE, title: "rules of chain", name: NFTA_RULE_CHAIN, use_count: None },
-    Kind { request: GET_SET, title: "set", name: NFTA_SET_NAME, use_count: None },
+    Kind { request: GET_RULE, label: "rules of chain", name: NFTA_RULE_CHAIN, use_count: None },
+    Kind { request: GET_SET, label: "set", name: NFTA_SET_NAME, use_count: None },
     Kind {
         request: GET_OBJECT,
-        title: "timeout",
+        label: "timeout",
         name: NFTA_OBJ_NAME,
         use_count: Some(NFTA_OBJ_USE),
     },
@@ -56,7 +56,7 @@ impl Inventory {
         for (family, version) in [(libc::NFPROTO_IPV4, ""), (libc::NFPROTO_IPV6, " for IPv6")] {
             let family = family as u8;
             let mut sets = Vec::new();
-            for Kind { request, title, name, use_count } in KINDS {
+            for Kind { request, label, name, use_count } in KINDS {
                 dump(socket, request, family, None, |object| {
                     let Some(name) = string_attribute(object, name) else { return };
                     if request == GET_SET {
@@ -67,7 +67,7 @@ impl Inventory {
                         sets.push(name.clone());
                     }
                     let hashed = attributes(object).filter(|(kind, _)| Some(*kind) != use_count);
-                    update_digest(&mut digests, format!("{title} {name}{version}"), hashed);
+                    update_digest(&mut digests, format!("{label} {name}{version}"), hashed);
                 })?;
             }
             for set in sets {

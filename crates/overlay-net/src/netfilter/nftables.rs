@@ -22,11 +22,11 @@ pub(crate) struct Nftables {
     // Held from request until the complete response is read, so that the response to a canceled caller is never
     // delivered to the next caller.
     socket: Arc<Mutex<Socket>>,
-    committed: Option<Committed>,
+    committed: Option<CommitState>,
 }
 
 #[derive(Clone, Debug)]
-struct Committed {
+struct CommitState {
     /// Ruleset generation of the namespace. The kernel increments it for every transaction by any process.
     generation: u32,
     /// Table contents, read lazily by [`Nftables::capture_inventory`].
@@ -67,7 +67,7 @@ impl Nftables {
                 return Ok((TableState::Changed(differences), None));
             }
             // Only other tables changed. The next comparison detects any transaction committed during this read.
-            let committed = Committed { generation: current, inventory: Some(before) };
+            let committed = CommitState { generation: current, inventory: Some(before) };
             Ok((TableState::Unchanged, Some(committed)))
         });
         let (state, committed) = task.await?.context(|| "read nftables rules".to_owned())?;
@@ -77,7 +77,7 @@ impl Nftables {
 
     /// Snapshots the table contents so that later external changes can be identified.
     pub async fn capture_inventory(&mut self) -> Result<()> {
-        let is_missing = |committed: &&Committed| committed.inventory.is_none();
+        let is_missing = |committed: &&CommitState| committed.inventory.is_none();
         let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
         let (socket, before) = (Arc::clone(&self.socket), committed.generation);
         let task = run_blocking(move || {
@@ -86,7 +86,7 @@ impl Nftables {
             io::Result::Ok((generation(&socket)? == before).then_some(inventory))
         });
         let inventory = task.await?.context(|| "read nftables rules".to_owned())?;
-        self.committed = Some(Committed { generation: before, inventory });
+        self.committed = Some(CommitState { generation: before, inventory });
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl Nftables {
             io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
         });
         let generation = task.await?.context(operation)?;
-        self.committed = generation.map(|generation| Committed { generation, inventory: None });
+        self.committed = generation.map(|generation| CommitState { generation, inventory: None });
         Ok(())
     }
 }

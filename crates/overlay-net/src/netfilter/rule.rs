@@ -36,12 +36,12 @@ impl Rule {
 
     /// Matches packets received on the named interface.
     pub fn iifname(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).equals(&padded(name))
+        self.meta(libc::NFT_META_IIFNAME, 0).equals(&pad_ifname(name))
     }
 
     /// Matches packets received on any interface except `name`.
     pub fn iifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).not_equals(&padded(name))
+        self.meta(libc::NFT_META_IIFNAME, 0).not_equals(&pad_ifname(name))
     }
 
     /// Matches packets received on an interface with the given name prefix.
@@ -51,12 +51,12 @@ impl Rule {
 
     /// Matches packets leaving through the named interface.
     pub fn oifname(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).equals(&padded(name))
+        self.meta(libc::NFT_META_OIFNAME, 0).equals(&pad_ifname(name))
     }
 
     /// Matches packets leaving through any interface except `name`.
     pub fn oifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(&padded(name))
+        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(&pad_ifname(name))
     }
 
     /// Matches packets leaving through an interface with the given name prefix.
@@ -265,7 +265,7 @@ pub(super) fn jump(data: &mut Buffer, chain: &str) {
 }
 
 /// Pads an interface name with zeros to `IFNAMSIZ` for an exact comparison.
-fn padded(name: &str) -> [u8; libc::IFNAMSIZ] {
+fn pad_ifname(name: &str) -> [u8; libc::IFNAMSIZ] {
     let mut bytes = [0; libc::IFNAMSIZ];
     for (to, from) in bytes.iter_mut().zip(name.bytes()) {
         *to = from;

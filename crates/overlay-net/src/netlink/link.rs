@@ -31,8 +31,8 @@ pub(crate) use self::batch::Batch;
 pub(crate) use self::ipv6::{Neighbor6, Route6};
 pub(crate) use self::namespace::{NamespaceState, wait_ready_on};
 pub(crate) use self::neighbor::Neighbor;
-pub(crate) use self::policy_route::{PolicyRoutes, Selector, set_policy_route_here};
-pub(crate) use self::route::{HostRoute, Route, host_routes_here};
+pub(crate) use self::policy_route::{PolicyRoutes, Selector, set_policy_route_in_current_ns};
+pub(crate) use self::route::{HostRoute, Route, list_host_routes};
 use crate::error::{Context, NetError, Result};
 use crate::kernel::netns::NetNs;
 

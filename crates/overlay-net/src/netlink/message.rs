@@ -134,12 +134,12 @@ impl Buffer {
 impl Socket {
     /// Opens a netfilter socket in `ns`.
     pub async fn netfilter(ns: &NetNs) -> Result<Self> {
-        let open = || Self::open_here(SockProtocol::NetlinkNetFilter);
+        let open = || Self::open_in_current_ns(SockProtocol::NetlinkNetFilter);
         ns.run(open).await?.context(|| "open netfilter socket".to_owned())
     }
 
     /// Opens a socket in the calling thread's namespace.
-    pub fn open_here(protocol: SockProtocol) -> nix::Result<Self> {
+    pub fn open_in_current_ns(protocol: SockProtocol) -> nix::Result<Self> {
         let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
         let socket = socket(AddressFamily::Netlink, raw, cloexec, protocol)?;
         setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_SIZE)?;

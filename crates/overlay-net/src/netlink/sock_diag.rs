@@ -55,12 +55,12 @@ pub struct TcpSocket {
 }
 
 /// Lists the listening TCP sockets.
-pub fn listening() -> Result<Vec<TcpSocket>> {
+pub fn listening_tcp() -> Result<Vec<TcpSocket>> {
     list(libc::IPPROTO_TCP, 1 << TCP_LISTEN)
 }
 
 /// Lists the TCP sockets in any state other than listening.
-pub fn connected() -> Result<Vec<TcpSocket>> {
+pub fn connected_tcp() -> Result<Vec<TcpSocket>> {
     list(libc::IPPROTO_TCP, !(1 << TCP_LISTEN))
 }
 
@@ -75,7 +75,7 @@ pub fn bound_udp() -> Result<Vec<SocketAddr>> {
 fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
     let mut sockets = Vec::new();
     let mut query = || {
-        let socket = Socket::open_here(SockProtocol::NetlinkSockDiag)?;
+        let socket = Socket::open_in_current_ns(SockProtocol::NetlinkSockDiag)?;
         for family in [IPV4, IPV6] {
             let mut request = Buffer::default();
             request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
@@ -139,7 +139,7 @@ mod tests {
         let listeners = [Some(ipv4), TcpListener::bind("[::]:0").ok()];
         for listener in listeners.into_iter().flatten() {
             let local = listener.local_addr().unwrap();
-            let entry = listening().unwrap().into_iter().find(|socket| socket.local == local);
+            let entry = listening_tcp().unwrap().into_iter().find(|socket| socket.local == local);
             assert_eq!(entry.map(|socket| socket.state), Some(TcpState::Listen), "{local}");
             let mut client = TcpStream::connect(("127.0.0.1", local.port())).unwrap();
             let _server = listener.accept().unwrap();
@@ -148,7 +148,7 @@ mod tests {
             let start = Instant::now();
             let unread = loop {
                 let has_port = |socket: &&TcpSocket| socket.local.port() == local.port();
-                let sockets = connected().unwrap();
+                let sockets = connected_tcp().unwrap();
                 match sockets
                     .iter()
                     .filter(has_port)

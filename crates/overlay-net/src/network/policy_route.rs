@@ -13,7 +13,7 @@ use crate::table::NetworkTable;
 
 /// Returns the conntrack zone of a node: the offset of its address within the network's concatenated subnets. The zone
 /// does not change when a subnet is added.
-fn zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
+fn node_zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
     let mut offset = 0;
     for subnet in table.subnets() {
         if subnet.contains(&node) {
@@ -31,7 +31,7 @@ pub(crate) fn zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     if !table.ingress {
         return BTreeMap::new();
     }
-    let entry = |node| (naming::node_mac(node), zone(table, node));
+    let entry = |node| (naming::node_mac(node), node_zone(table, node));
     table.peers.iter().map(|peer| entry(peer.node_address)).collect()
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> Po
     if let Some(link) = interfaces.vxlan {
         for peer in &table.peers {
             let gateway = peer.node_address;
-            let selector = Selector::Mark(zone(table, gateway));
+            let selector = Selector::Mark(node_zone(table, gateway));
             routes.insert(selector, Some(Route::Via { gateway, link }));
         }
     }

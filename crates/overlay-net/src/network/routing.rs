@@ -37,7 +37,7 @@ pub(crate) struct KernelState {
 
 /// State that was superseded by an update and is pending removal.
 #[derive(Debug)]
-pub(crate) struct Replaced {
+pub(crate) struct ReplacedState {
     pub routing: Routing,
     /// Removed backends, whether or not they had a route.
     pub backends: Vec<Ipv4Addr>,
@@ -132,11 +132,11 @@ impl Network {
     /// established would find no route and be rejected even though other backends are available.
     pub async fn remove_replaced(
         &self,
-        old: Replaced,
+        old: ReplacedState,
         current: &KernelState,
         changes: &mut Changes,
     ) -> Result<()> {
-        let Replaced { routing: old, backends: mut removed } = old;
+        let ReplacedState { routing: old, backends: mut removed } = old;
         let (routing, vxlan) = (&current.routing, current.interfaces.vxlan);
         let changed = differences(&old.ipv4.routes, &routing.ipv4.routes);
         let stale: Vec<_> =

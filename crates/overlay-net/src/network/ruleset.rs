@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use super::policy_route::zones;
 use crate::naming;
 use crate::record::{BoundPort, NetworkRecord};
-use crate::rules::network::{Backends, Base, Frontend, NetworkRules};
+use crate::rules::network::{Backends, BaseConfig, Frontend, NetworkRules};
 use crate::table::{IngressPort, NODE_PREFIX, NetworkTable, Protocol, Vip};
 use crate::uplink;
 
@@ -27,28 +27,28 @@ pub(crate) fn ruleset(
     node: NodeRuleInputs<'_>,
 ) -> NetworkRules {
     let uplink = (!record.internal).then(|| uplink::network_end(record.slot));
-    let base = Base {
+    let base = BaseConfig {
         subnets: record.subnets().map(|subnet| subnet.trunc()).collect(),
         ipv6: record.ipv6,
         node_address: record.node_address,
         uplink,
-        ingress: record.ingress.then(|| naming::vxlan(record.vni)),
+        ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
         gateway: (record.id.starts_with(NODE_PREFIX) && !record.internal)
             .then(|| (record.gateway, uplink::host_end(record.slot))),
     };
-    let mut services: BTreeMap<_, _> = table.vips.iter().map(service).collect();
+    let mut services: BTreeMap<_, _> = table.vips.iter().map(vip_service).collect();
     if record.ingress {
         services.extend(ingress_services(table, node.ingress, &services));
     }
     let network_ports = node.ports.into_iter().filter(|bound| bound.network_id == record.id);
-    let host = network_ports
+    let host_ports = network_ports
         .map(|bound| ((bound.port.protocol, bound.inner), (bound.address, bound.port.target)))
         .collect();
     let internal = if record.ingress { node.internal } else { BTreeSet::new() };
-    NetworkRules { base, services, host, zones: zones(table), internal }
+    NetworkRules { base, services, host_ports, zones: zones(table), internal }
 }
 
-fn service(vip: &Vip) -> (Frontend, Backends) {
+fn vip_service(vip: &Vip) -> (Frontend, Backends) {
     let (addresses, balance) = (vip.backends.clone(), vip.balance);
     (Frontend::Vip(vip.address), Backends { addresses, port: None, balance })
 }

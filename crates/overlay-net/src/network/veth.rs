@@ -46,7 +46,7 @@ impl VethLink<'_> {
         let create = move || {
             let (network, sandbox, attachment) = (&network, sandbox.as_str(), &attachment);
             VethLink { network, sandbox, position, attachment, address, default_route }
-                .create_here(&inner_ns)
+                .create_in_current_ns(&inner_ns)
         };
         let link = outer.ns().run(create).await??;
         if let Some(subnet) = self.network.ipv6 {
@@ -89,11 +89,11 @@ impl VethLink<'_> {
     }
 
     /// Must be called in the network's namespace. Leaves the calling thread in the sandbox's namespace.
-    fn create_here(&self, inner: &NetNs) -> Result<u32> {
+    fn create_in_current_ns(&self, inner: &NetNs) -> Result<u32> {
         let (name, eth) = (self.name(), naming::eth(self.position));
         let operation =
             || format!("connect sandbox {} to network {}", self.sandbox, self.network.name);
-        let outer = Socket::open_here(SockProtocol::NetlinkRoute).context(operation)?;
+        let outer = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
         let mac = self.mac();
         let mtu = self.network.mtu;
         let veth = Veth {
@@ -123,7 +123,7 @@ impl VethLink<'_> {
             rps::enable_link_rfs(&name);
         }
         inner.enter()?;
-        self.configure_here(&eth).context(operation)?;
+        self.configure_inner_end(&eth).context(operation)?;
         link::wait_ready_on(&outer, link).context(operation)?;
         Ok(link)
     }
@@ -147,25 +147,25 @@ impl VethLink<'_> {
 
     /// Configures the container-side end. All traffic, including traffic for the local subnet, is routed through the
     /// gateway, so no address resolution is needed. Must be called in the sandbox's namespace.
-    fn configure_here(&self, eth: &str) -> io::Result<()> {
+    fn configure_inner_end(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
-        let batch = Batch::default().address(link, self.address, self.prefix()).up(eth);
+        let batch = Batch::default().address(link, self.address, self.prefix_len()).up(eth);
         let batch = batch.neighbor(link, self.network.gateway, naming::ROUTER_MAC);
-        batch.routes(self.routes(link)).commit_here()?;
+        batch.routes(self.routes(link)).open_and_commit()?;
         if self.network.ingress {
             // Route replies through this link even if the client address overlaps another network of the container.
             let route = Some(self.via_gateway(link));
-            link::set_policy_route_here(Selector::Source(self.address), route)?;
+            link::set_policy_route_in_current_ns(Selector::Source(self.address), route)?;
         }
         Ok(())
     }
 
     async fn add_address(&self, inner: &Links, link: u32) -> Result<()> {
-        inner.add_address_by_index(link, IpAddr::V4(self.address), self.prefix(), true).await
+        inner.add_address_by_index(link, IpAddr::V4(self.address), self.prefix_len(), true).await
     }
 
     /// Returns the prefix length of the subnet that contains the address.
-    fn prefix(&self) -> u8 {
+    fn prefix_len(&self) -> u8 {
         let mut subnets = self.network.subnets();
         let subnet = subnets.find(|s| s.contains(&self.address)).unwrap_or(self.network.subnet);
         subnet.prefix_len()

@@ -5,7 +5,7 @@ use crate::error::{NetError, Result};
 use crate::naming;
 use crate::netlink::link::Links;
 use crate::record::BoundPort;
-use crate::table::{Attachment, ipv4};
+use crate::table::{Attachment, require_ipv4};
 
 impl NodeNet {
     /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
@@ -44,7 +44,7 @@ impl NodeNet {
     /// Deletes an attachment's link and waits for the deletion (about 40 ms), so that the same link can be recreated
     /// immediately.
     async fn detach(&self, state: &mut State, id: &str, attachment: &Attachment) -> Result<()> {
-        let address = ipv4("address", attachment.address)?;
+        let address = require_ipv4("address", attachment.address)?;
         // If the network has been removed, its links no longer exist.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
             network.record_detached(address);

@@ -43,7 +43,7 @@ impl NodeNet {
             .filter(|link| link.name.starts_with(UPLINK_PREFIX))
             .map(|link| link.index)
             .collect();
-        let routes = links.ns().run(link::host_routes_here).await?;
+        let routes = links.ns().run(link::list_host_routes).await?;
         let routes = routes.context(|| "list host routes".to_owned())?;
         let is_uplink_route =
             |route: &HostRoute| route.link.is_some_and(|link| uplinks.contains(&link));
@@ -96,7 +96,8 @@ fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
     let is_relevant = |net: &Ipv4Net| {
         net.prefix_len() >= MIN_PREFIX_LEN && !LOCAL_RANGES.iter().any(|local| local.contains(net))
     };
-    let mut subnets = outermost(routes.map(|route| route.to.trunc()).filter(is_relevant).collect());
+    let mut subnets =
+        outermost_subnets(routes.map(|route| route.to.trunc()).filter(is_relevant).collect());
     for length in AGGREGATE_PREFIX_LENS {
         if subnets.len() <= MAX_REPORTED_SUBNETS {
             break;
@@ -105,13 +106,13 @@ fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
             let length = length.min(net.prefix_len());
             Ipv4Net::new(net.network(), length).map_or(net, |wider| wider.trunc())
         };
-        subnets = outermost(subnets.into_iter().map(widen).collect());
+        subnets = outermost_subnets(subnets.into_iter().map(widen).collect());
     }
     subnets
 }
 
 /// Returns the subnets that are not contained in another subnet.
-fn outermost(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
+fn outermost_subnets(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
     let mut result: Vec<Ipv4Net> = Vec::new();
     // The set is sorted by address and then prefix length, so a subnet follows the one that contains it.
     for net in nets {

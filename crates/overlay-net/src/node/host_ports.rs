@@ -8,7 +8,7 @@ use super::{NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::record::BoundPort;
-use crate::table::{HostPort, NODE_PREFIX, Protocol, Sandbox, ipv4};
+use crate::table::{HostPort, NODE_PREFIX, Protocol, Sandbox, require_ipv4};
 
 impl NodeNet {
     /// Publishes host ports for a sandbox. Has no effect if the sandbox already has host ports.
@@ -16,7 +16,7 @@ impl NodeNet {
         let mut state = self.inner.state.lock().await;
         let record = state.sandbox_mut(id)?.record.clone();
         if ports.is_empty() || !record.ports.is_empty() {
-            return Ok(self.describe(&record));
+            return Ok(self.to_sandbox(&record));
         }
         // Work on a copy so that a port conflict leaves no partial state.
         let mut copy = SandboxState::new(record);
@@ -34,7 +34,7 @@ impl NodeNet {
             state.set_network_rules(&network, &mut changes).await?;
         }
         self.set_host_rules(&mut state, &mut changes).await?;
-        Ok(self.describe(&copy.record))
+        Ok(self.to_sandbox(&copy.record))
     }
 
     /// Returns the host ports of standalone containers, each paired with its container ID.
@@ -94,7 +94,7 @@ impl NodeNet {
             )));
         };
         let network_id = attachment.network_id.clone();
-        let address = ipv4("address", attachment.address)?;
+        let address = require_ipv4("address", attachment.address)?;
         state.check_port_available(&id, port, &sandbox.record.ports)?;
         let reservation = self.reserve(&id, port).await?;
         let mut bound = BoundPort {
@@ -115,10 +115,10 @@ impl NodeNet {
 
     async fn reserve(&self, id: &str, port: &HostPort) -> Result<Reservation> {
         let host = self.inner.host.links.ns();
-        let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
+        let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
         let result = reserve(host, address, port.protocol, port.published).await;
         result.map_err(|error| match error.errno() {
-            Some(libc::EADDRINUSE) => port_taken(id, port, "a host process".to_owned()),
+            Some(libc::EADDRINUSE) => port_in_use_error(id, port, "a host process".to_owned()),
             _ => error,
         })
     }
@@ -131,7 +131,7 @@ impl State {
             protocol == port.protocol && published == port.published && published != 0
         };
         if self.ingress.iter().any(|p| is_same_port(p.protocol, p.published)) {
-            return Err(port_taken(id, port, "a published service".to_owned()));
+            return Err(port_in_use_error(id, port, "a published service".to_owned()));
         }
         let conflicts = |other: &HostPort| {
             let is_wildcard = |ip: Option<IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
@@ -142,11 +142,11 @@ impl State {
         };
         for sandbox in self.sandboxes.values() {
             if sandbox.record.ports.iter().any(|bound| conflicts(&bound.port)) {
-                return Err(port_taken(id, port, format!("sandbox {}", sandbox.record.id)));
+                return Err(port_in_use_error(id, port, format!("sandbox {}", sandbox.record.id)));
             }
         }
         if pending.iter().any(|bound| conflicts(&bound.port)) {
-            return Err(port_taken(id, port, "the same sandbox".to_owned()));
+            return Err(port_in_use_error(id, port, "the same sandbox".to_owned()));
         }
         Ok(())
     }
@@ -162,7 +162,7 @@ impl State {
     }
 }
 
-fn port_taken(id: &str, port: &HostPort, holder: String) -> NetError {
+fn port_in_use_error(id: &str, port: &HostPort, holder: String) -> NetError {
     NetError::PortInUse {
         port: port.published,
         protocol: port.protocol.name(),

@@ -9,7 +9,7 @@ use super::NodeNet;
 use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::probe::{Probe, ProbeReport, Target};
-use crate::table::{Peer, ipv4};
+use crate::table::{Peer, require_ipv4};
 use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, mesh_port};
 
 impl NodeNet {
@@ -31,7 +31,7 @@ impl NodeNet {
     /// Changes the data-path address. `address` must be assigned to the host, or be a loopback address if the node is
     /// not in a cluster. `vxlan_port` must be the same on all nodes.
     pub async fn set_data_path(&self, address: IpAddr, vxlan_port: u16) -> Result<()> {
-        let endpoint = LocalEndpoint { address: ipv4("data path", address)?, vxlan_port };
+        let endpoint = LocalEndpoint { address: require_ipv4("data path", address)?, vxlan_port };
         let (mut state, host) = (self.inner.state.lock().await, &self.inner.host);
         if host.endpoint() == endpoint {
             return Ok(());
@@ -82,7 +82,7 @@ impl NodeNet {
         let unknown = || NetError::UnknownNetwork(network_id.to_owned());
         let table = network.table.as_ref().ok_or_else(unknown)?;
         let target = |peer: &Peer| {
-            let underlay = ipv4("data path", peer.underlay).ok()?;
+            let underlay = require_ipv4("data path", peer.underlay).ok()?;
             Some(Target { node: peer.id.clone(), underlay, address: peer.node_address })
         };
         let host = &self.inner.host;

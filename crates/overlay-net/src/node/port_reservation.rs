@@ -29,11 +29,11 @@ pub(crate) async fn reserve(
     port: u16,
 ) -> Result<Reservation> {
     let addr = SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
-    let result = host.run(move || bind_here(addr, protocol)).await?;
+    let result = host.run(move || bind_socket(addr, protocol)).await?;
     result.context(|| format!("reserve port {port}/{protocol}"))
 }
 
-fn bind_here(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {
+fn bind_socket(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {
     let (kind, sock_protocol) = match protocol {
         Protocol::Tcp => (SockType::Stream, Some(SockProtocol::Tcp)),
         Protocol::Udp => (SockType::Datagram, Some(SockProtocol::Udp)),

@@ -18,7 +18,7 @@ use crate::netlink::link::Links;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
 use crate::record::Records;
-use crate::table::ipv4;
+use crate::table::require_ipv4;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
 impl NodeNet {
@@ -26,7 +26,7 @@ impl NodeNet {
     /// interruption. To verify and repair them, call [`NodeNet::apply`] for each network and then
     /// [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
-        let underlay = ipv4("data path", config.underlay)?;
+        let underlay = require_ipv4("data path", config.underlay)?;
         let host_ns = match &config.host_netns {
             Some(path) => NetNs::open(path)?,
             None => NetNs::current()?,
@@ -54,11 +54,11 @@ impl NodeNet {
             exited: Arc::default(),
         };
         let tunnel = Tunnel::new(launcher, records.keyring().await?, restored);
-        let path = Underlay::open(&links, underlay).await?;
+        let underlay_cache = Underlay::open(&links, underlay).await?;
         let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
         let host = Host::new(links, endpoint);
         let (state, background) = (Mutex::new(state), TaskTracker::new());
-        let inner = Inner { host, records, underlay: path, tunnel, state, background };
+        let inner = Inner { host, records, underlay: underlay_cache, tunnel, state, background };
         let node = Self { inner: Arc::new(inner) };
         let mut changes = Changes::default();
         node.set_host_rules(&mut *node.inner.state.lock().await, &mut changes).await?;
@@ -100,7 +100,7 @@ async fn restore_sandboxes(
         let mut reservations = Vec::new();
         for bound in &record.ports {
             let port = &bound.port;
-            let address = port.host_ip.map(|ip| ipv4("host ip", ip)).transpose()?;
+            let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
             match reserve(host, address, port.protocol, port.published).await {
                 Ok(reservation) => reservations.push(reservation),
                 // The rules forward to the container even if another process has bound the port.

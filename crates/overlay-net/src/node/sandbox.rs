@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use ipnet::Ipv4Net;
 use tokio::sync::watch;
 
-use super::sockets::configure_here;
+use super::sockets::configure_namespace;
 use super::{NodeNet, SandboxState, State};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
@@ -20,7 +20,7 @@ use crate::netlink::link::{Link, Links};
 use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
 use crate::record::{NetworkRecord, SandboxRecord};
-use crate::table::{Attachment, HostPort, Sandbox, ipv4, validate_id};
+use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
 
 /// Owner of a container's network namespace. Root in the owning user namespace can reconfigure the network.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +87,7 @@ impl NodeNet {
             }
             state.sandbox_mut(id)?.ready = true;
         }
-        Ok(self.describe(&state.sandbox_mut(id)?.record))
+        Ok(self.to_sandbox(&state.sandbox_mut(id)?.record))
     }
 
     /// Deletes a container's namespace, links and conntrack entries, if they exist. Returns once no rule forwards to the
@@ -111,22 +111,23 @@ impl NodeNet {
         self.inner.records.sandbox_pin(id)
     }
 
-    pub(super) fn describe(&self, record: &SandboxRecord) -> Sandbox {
+    pub(super) fn to_sandbox(&self, record: &SandboxRecord) -> Sandbox {
         Sandbox {
             netns: self.inner.records.sandbox_pin(&record.id),
-            ids: record.ids,
+            base_uid: record.ids,
             host_ports: record.ports.iter().map(|bound| bound.port).collect(),
         }
     }
 
     /// Validates the spec, reserves its ports and saves the record that is used for crash recovery.
     async fn register(&self, state: &mut State, id: &str, spec: SandboxSpec<'_>) -> Result<()> {
-        let ids = match spec.owner {
+        let base_uid = match spec.owner {
             Owner::Host => None,
             Owner::Container => Some(state.allocate_id_range(id)?),
         };
         let id = id.to_owned();
-        let record = SandboxRecord { id, links: vec![], ports: vec![], macvlans: vec![], ids };
+        let record =
+            SandboxRecord { id, links: vec![], ports: vec![], macvlans: vec![], ids: base_uid };
         let mut sandbox = SandboxState::new(record);
         for attachment in spec.attachments {
             state.attach(&mut sandbox, attachment)?;
@@ -144,7 +145,7 @@ impl NodeNet {
         let pin = self.inner.records.sandbox_pin(id);
         let is_new = !netns::is_pinned(&pin);
         let ns = if is_new {
-            NetNs::create_with(&pin, state.sandbox_mut(id)?.record.ids, configure_here).await?
+            NetNs::create_with(&pin, state.sandbox_mut(id)?.record.ids, configure_namespace).await?
         } else {
             NetNs::open(&pin)?
         };
@@ -260,7 +261,7 @@ impl NodeNet {
         let mut attachments = Vec::new();
         for attachment in record.attachments() {
             if let Ok(network) = state.network_mut(&attachment.network_id) {
-                if let Ok(address) = ipv4("address", attachment.address) {
+                if let Ok(address) = require_ipv4("address", attachment.address) {
                     network.record_detached(address);
                 }
                 let (links, flows) = (network.links.clone(), network.flows.clone());
@@ -288,7 +289,7 @@ impl NodeNet {
             let (network, address) = (&attachment.network_id, attachment.address);
             let is_reused = self.inner.state.lock().await.address_owner(network, address).is_some();
             if !is_reused {
-                let address = ipv4("address", address)?;
+                let address = require_ipv4("address", address)?;
                 flows.delete(move |flow| flow.involves(address)).await?;
             }
             links.delete(&naming::veth(network, id)).await?;
@@ -343,7 +344,7 @@ impl State {
 
     fn check_attachment(&self, id: &str, attachment: &Attachment) -> Result<()> {
         let network = &self.network(&attachment.network_id)?.record;
-        let address = ipv4("container address", attachment.address)?;
+        let address = require_ipv4("container address", attachment.address)?;
         if !network.subnets().any(|subnet| subnet.contains(&address)) {
             let (name, subnet) = (&network.name, network.subnet);
             return Err(NetError::Invalid(format!(
@@ -377,7 +378,7 @@ impl State {
         let record = |a: &&Attachment| self.networks.get(&a.network_id).map(|n| &n.record);
         let ingress = sandbox.attachments().find(|a| record(a).is_some_and(|n| n.ingress));
         let macvlans = sandbox.macvlans.iter().filter(|macvlan| macvlan.network.gateway.is_some());
-        let end = macvlans.map(|veth| veth.position).min().unwrap_or(usize::MAX);
+        let end = macvlans.map(|macvlan| macvlan.position).min().unwrap_or(usize::MAX);
         let mut earlier = sandbox.links.iter().take(end).flatten();
         ingress.or_else(|| earlier.find(|a| record(a).is_some_and(|n| !n.internal)))
     }
@@ -393,10 +394,12 @@ impl State {
                 self.networks.get(&a.network_id).is_some_and(|n| predicate(&n.record))
             };
             let attachments = sandbox.record.attachments();
-            let (ingress, rest): (Vec<_>, Vec<_>) =
+            let (ingress, remaining): (Vec<_>, Vec<_>) =
                 attachments.partition(|a| network_matches(a, |n| n.ingress));
-            if !rest.is_empty() && rest.iter().all(|a| network_matches(a, |n| n.internal)) {
-                internal.extend(ingress.iter().filter_map(|a| ipv4("address", a.address).ok()));
+            if !remaining.is_empty() && remaining.iter().all(|a| network_matches(a, |n| n.internal))
+            {
+                internal
+                    .extend(ingress.iter().filter_map(|a| require_ipv4("address", a.address).ok()));
             }
         }
         internal
@@ -415,7 +418,7 @@ impl State {
                 sandbox: &record.id,
                 position,
                 attachment,
-                address: ipv4("address", attachment.address)?,
+                address: require_ipv4("address", attachment.address)?,
                 default_route: default == Some(attachment),
             });
         }

@@ -61,9 +61,9 @@ impl NodeNet {
 }
 
 /// Applies the base configuration that every container namespace needs. Must be called inside that namespace.
-pub(super) fn configure_here() -> Result<()> {
+pub(super) fn configure_namespace() -> Result<()> {
     sysctl::configure_current_sandbox()?;
-    Batch::default().up("lo").commit_here().context(|| "set lo up".to_owned())?;
+    Batch::default().up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
     let rules = rules::sandbox::table(RESOLVER).commit_in_current_ns();
     rules.context(|| "set sandbox rules".to_owned())
 }

@@ -44,7 +44,7 @@ pub(crate) struct HostRules {
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
     /// `None` until the other nodes have been received.
-    pub path: Option<DataPath>,
+    pub data_path: Option<DataPath>,
 }
 
 impl HostRules {
@@ -76,13 +76,13 @@ impl HostRules {
             batch.rule(chain, &other.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
             batch.rule(chain, &published(to_host().load_protocol_dport(), PORTS));
         }
-        guard::guard(&mut batch, self.path.as_ref());
-        masquerade(&mut batch);
+        guard::add_filter_chains(&mut batch, self.data_path.as_ref());
+        add_masquerade_rules(&mut batch);
         batch
     }
 }
 
-fn masquerade(batch: &mut Batch) {
+fn add_masquerade_rules(batch: &mut Batch) {
     batch.chain("postrouting", Some(POSTROUTING));
     // Host connections to a loopback address that were redirected to a container.
     let loopback = Rule::new().saddr_in(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);

@@ -26,11 +26,11 @@ const VIPS: &str = "vips";
 /// Verdict map from a routing mesh port to its chain.
 const INGRESS: &str = "ingress";
 /// Map from a host port to its container.
-const HOST: &str = "host";
+const HOST_PORTS: &str = "host";
 /// Set of `(backend, backend)` address pairs, used to detect hairpin connections.
 const HAIRPIN: &str = "hairpin";
 
-const ADDRESS_ADDRESS: DataType = IPV4_ADDR.concat(IPV4_ADDR);
+const ADDRESS_PAIR: DataType = IPV4_ADDR.concat(IPV4_ADDR);
 
 const PREROUTING: Hook =
     Hook { kind: "nat", point: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
@@ -42,11 +42,11 @@ const POSTROUTING: Hook =
 /// Inputs to a network's rules. Equal values produce identical rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NetworkRules {
-    pub base: Base,
+    pub base: BaseConfig,
     /// Backends that receive new connections, keyed by frontend.
     pub services: BTreeMap<Frontend, Backends>,
     /// Host ports that forward to a single container.
-    pub host: BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
+    pub host_ports: BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
     /// Conntrack zone of each peer, keyed by MAC address. Ingress network only.
     pub zones: BTreeMap<Mac, u16>,
     /// Containers that may reply to external clients but not initiate outbound connections. Ingress network only.
@@ -55,14 +55,14 @@ pub(crate) struct NetworkRules {
 
 /// Settings that require replacing the entire table when they change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Base {
+pub(crate) struct BaseConfig {
     pub subnets: Vec<Ipv4Net>,
     pub ipv6: Option<Ipv6Subnet>,
     pub node_address: Ipv4Addr,
     /// Address of the network-side end of the uplink, if any.
     pub uplink: Option<Ipv4Addr>,
     /// Name of the link to the other nodes. Ingress network only.
-    pub ingress: Option<String>,
+    pub ingress_link: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
     pub gateway: Option<(Ipv4Addr, Ipv4Addr)>,
 }
@@ -89,12 +89,12 @@ impl NetworkRules {
         batch.reset_table();
         batch.set(VIPS, IPV4_ADDR, Some(VERDICT));
         batch.set(INGRESS, PROTOCOL_PORT, Some(VERDICT));
-        batch.set(HOST, PROTOCOL_PORT, Some(ADDRESS_PORT));
-        batch.set(HAIRPIN, ADDRESS_ADDRESS, None);
-        if self.base.ingress.is_some() {
-            ingress::sets(&mut batch);
+        batch.set(HOST_PORTS, PROTOCOL_PORT, Some(ADDRESS_PORT));
+        batch.set(HAIRPIN, ADDRESS_PAIR, None);
+        if self.base.ingress_link.is_some() {
+            ingress::add_sets(&mut batch);
         }
-        self.base.chains(&mut batch);
+        self.base.add_chains(&mut batch);
         ipv6::replace(&mut batch, self);
         let base = self.base.clone();
         self.add_diff(&Self { base, ..Self::default() }, &mut batch);
@@ -114,7 +114,7 @@ impl NetworkRules {
     fn add_diff(&self, old: &Self, batch: &mut Batch) {
         let delta = Delta::between(&old.services, &self.services);
         update_services(batch, &delta);
-        update_host_ports(batch, &old.host, &self.host);
+        update_host_ports(batch, &old.host_ports, &self.host_ports);
         update_hairpin(batch, &delta.backends);
         ingress::update(batch, old, self);
         if let Some(subnet) = self.base.ipv6 {
@@ -123,7 +123,7 @@ impl NetworkRules {
     }
 }
 
-impl Default for Base {
+impl Default for BaseConfig {
     fn default() -> Self {
         let unspecified = Ipv4Addr::UNSPECIFIED;
         Self {
@@ -131,14 +131,14 @@ impl Default for Base {
             ipv6: None,
             node_address: unspecified,
             uplink: None,
-            ingress: None,
+            ingress_link: None,
             gateway: None,
         }
     }
 }
 
-impl Base {
-    fn chains(&self, batch: &mut Batch) {
+impl BaseConfig {
+    fn add_chains(&self, batch: &mut Batch) {
         clamp_mss(batch);
         batch.chain("prerouting", Some(PREROUTING));
         batch.chain("postrouting", Some(POSTROUTING));
@@ -147,7 +147,7 @@ impl Base {
             // Host traffic addressed directly to a container is not translated, regardless of the port.
             let published = || from_host().daddr_in(uplink.into()).load_protocol_dport();
             batch.rule("prerouting", &published().vmap(INGRESS));
-            batch.rule("prerouting", &published().dnat_to_map(HOST));
+            batch.rule("prerouting", &published().dnat_to_map(HOST_PORTS));
         }
         if let Some((gateway, host)) = self.gateway {
             batch.rule("prerouting", &Rule::new().daddr_in(gateway.into()).dnat_to(host, None));
@@ -156,8 +156,8 @@ impl Base {
         if let Some(uplink) = self.uplink {
             batch.rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
-        match &self.ingress {
-            Some(trunk) => ingress::rules(batch, trunk),
+        match &self.ingress_link {
+            Some(trunk) => ingress::add_rules(batch, trunk),
             // If the client address overlaps the subnet, the container's reply would not return through this node without SNAT.
             None if self.uplink.is_some() => {
                 for subnet in &self.subnets {
@@ -198,7 +198,7 @@ impl Frontend {
 }
 
 impl Backends {
-    fn rules(&self, batch: &mut Batch, chain: &str) {
+    fn add_rules(&self, batch: &mut Batch, chain: &str) {
         if self.addresses.is_empty() {
             batch.rule(chain, &Rule::new().tcp().reject_with_tcp_reset());
             batch.rule(chain, &Rule::new().reject());
@@ -255,7 +255,7 @@ fn update_services(batch: &mut Batch, delta: &Delta<'_>) {
             Some(_) => batch.flush_chain(&chain),
             None => batch.chain(&chain, None),
         }
-        backends.rules(batch, &chain);
+        backends.add_rules(batch, &chain);
     }
     for map in [VIPS, INGRESS] {
         batch.add_elements(map, &elements(&added, map));
@@ -281,8 +281,8 @@ fn update_host_ports(
         changed().filter_map(|(key, previous, _)| Some(element(key, previous?))).collect();
     let added: Vec<_> =
         changed().filter_map(|(key, _, current)| Some(element(key, current?))).collect();
-    batch.delete_elements(HOST, &removed);
-    batch.add_elements(HOST, &added);
+    batch.delete_elements(HOST_PORTS, &removed);
+    batch.add_elements(HOST_PORTS, &added);
 }
 
 fn update_hairpin(batch: &mut Batch, backends: &SetDelta<Ipv4Addr>) {

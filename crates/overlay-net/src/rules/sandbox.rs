@@ -13,7 +13,7 @@ use crate::netfilter::batch::{Batch, Hook};
 use crate::netfilter::rule::Rule;
 
 const RESOLVER: &str = "resolver";
-const TRANSLATION: &str = "resolver-port";
+const RESOLVER_NAT: &str = "resolver-port";
 const INPUT: Hook =
     Hook { kind: "filter", point: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
 const OUTPUT: Hook =
@@ -35,7 +35,7 @@ pub(crate) struct Resolver {
 pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
     let mut batch = Batch::new();
     batch.new_table();
-    for (chain, hook) in [(RESOLVER, INPUT), (TRANSLATION, OUTPUT)] {
+    for (chain, hook) in [(RESOLVER, INPUT), (RESOLVER_NAT, OUTPUT)] {
         batch.chain(chain, Some(hook));
         batch.flush_chain(chain);
     }
@@ -43,7 +43,7 @@ pub(crate) fn table(Resolver { address, query_port, port }: Resolver) -> Batch {
     for matcher in
         [Rule::new().udp_to(address, query_port), Rule::new().tcp_to(address, query_port)]
     {
-        batch.rule(TRANSLATION, &matcher.dnat_to(address, Some(port)));
+        batch.rule(RESOLVER_NAT, &matcher.dnat_to(address, Some(port)));
     }
     let query = || Rule::new().udp_to(address, port);
     batch.rule(RESOLVER, &query().has_socket().accept());

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_wireguard::keyring::{Keyring, OwnKey, Secret, shared_key};
+use swarm_wireguard::keyring::{Keyring, KeyringEntry, Secret, shared_key};
 use swarm_wireguard::protocol;
 
 use super::{LocalEndpoint, Mesh, MeshPeer, mesh_port};
@@ -42,7 +42,7 @@ fn key_pairs(
     now: u64,
 ) -> Vec<protocol::KeyPair> {
     let mut pairs = Vec::new();
-    for local in keyring.keys.iter().map(OwnKey::node_key) {
+    for local in keyring.keys.iter().map(KeyringEntry::node_key) {
         for other in &peer.keys {
             let Some(shared_key) = shared_key(secrets, local, *other) else { continue };
             let pair = protocol::KeyPair { local: local.public, peer: other.public, shared_key };

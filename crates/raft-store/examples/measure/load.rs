@@ -36,7 +36,7 @@ pub fn task(id: String, slot: u64) -> Task {
 
 /// Runs `clients` concurrent clients that each create tasks sequentially. Returns writes per second, p50 and p99 latency
 /// in milliseconds, and log entries per second.
-pub async fn load(store: &Store, clients: usize, duration: Duration) -> String {
+pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (start, first) = (Instant::now(), store.view().version());
     let mut workers = tokio::task::JoinSet::new();
@@ -109,7 +109,7 @@ fn create_tasks(store: &Store, first: u64, count: u64, runtime: &tokio::runtime:
 }
 
 /// Measures how many objects per second a standalone store applies, at 500 per transaction.
-pub fn apply() {
+pub fn bench_apply() {
     const TASKS: u64 = 300_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (store, start) = (Store::standalone(), Instant::now());
@@ -126,7 +126,7 @@ fn resident_bytes() -> f64 {
 }
 
 /// Measures the memory usage per stored task.
-pub fn memory() {
+pub fn bench_memory() {
     const TASKS: u64 = 100_000;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (store, before) = (Store::standalone(), resident_bytes());

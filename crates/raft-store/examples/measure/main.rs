@@ -149,8 +149,8 @@ fn run_benchmarks(dir: &Path, selected: &[String]) {
     }
     if is_selected("tables") {
         // Measure memory first, because reuse of freed allocations would hide the growth.
-        load::memory();
-        load::apply();
+        load::bench_memory();
+        load::bench_apply();
     }
     if is_selected("reopen") {
         bench_reopen(&scratch.0);
@@ -163,7 +163,7 @@ fn run_benchmarks(dir: &Path, selected: &[String]) {
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.split_first() {
-        Some((command, rest)) if command == "member" => member::run(rest),
+        Some((command, member_args)) if command == "member" => member::run(member_args),
         Some((dir, selected)) => run_benchmarks(Path::new(dir), selected),
         None => println!("usage: measure DIR [writes|failover|reopen|tables]…"),
     }

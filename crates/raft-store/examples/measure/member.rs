@@ -30,8 +30,8 @@ pub async fn run(args: &[String]) {
     tokio::spawn(tcp::serve(listener, replica.clone()));
     let (lines, mut commands) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        let read = std::io::stdin().lock().lines().map_while(Result::ok);
-        read.take_while(|line| lines.blocking_send(line.clone()).is_ok()).for_each(drop);
+        let stdin_lines = std::io::stdin().lock().lines().map_while(Result::ok);
+        stdin_lines.take_while(|line| lines.blocking_send(line.clone()).is_ok()).for_each(drop);
     });
     let process = MemberProcess { replica, id, started };
     respond("ready");
@@ -67,8 +67,8 @@ impl MemberProcess {
                 leader.map_or_else(|| "none".to_owned(), |l| l.raft_id.to_string())
             }
             "load" => {
-                let millis = Duration::from_millis(args[2].parse().unwrap());
-                load::load(&store, number(1), millis).await
+                let duration = Duration::from_millis(args[2].parse().unwrap());
+                load::run_clients(&store, number(1), duration).await
             }
             "fill" => load::fill(&store, number(1), number(2)).await,
             "write" => {

@@ -44,7 +44,7 @@ async fn receive(stream: &mut TcpStream) -> io::Result<(u8, Vec<u8>)> {
     Ok((kind, body))
 }
 
-fn unreachable(target: &Member, error: &io::Error) -> TransportError {
+fn unreachable_error(target: &Member, error: &io::Error) -> TransportError {
     TransportError::Unreachable { addr: target.addr.clone(), reason: error.to_string() }
 }
 
@@ -65,7 +65,7 @@ impl Tcp {
         target: &Member,
         mut stream: TcpStream,
     ) -> Result<Vec<u8>, TransportError> {
-        let response = receive(&mut stream).await.map_err(|e| unreachable(target, &e))?;
+        let response = receive(&mut stream).await.map_err(|e| unreachable_error(target, &e))?;
         let mut idle = self.0.lock();
         idle.entry(target.addr.clone()).or_default().push(stream);
         match response {
@@ -89,7 +89,7 @@ impl Transport for Tcp {
             RaftRpc::TransferLeader => TRANSFER,
         };
         Box::pin(async move {
-            let failed = |e: io::Error| unreachable(target, &e);
+            let failed = |e: io::Error| unreachable_error(target, &e);
             let mut stream = self.connection(&target.addr).await.map_err(failed)?;
             send(&mut stream, kind, &body).await.map_err(failed)?;
             self.read_response(target, stream).await
@@ -102,7 +102,7 @@ impl Transport for Tcp {
         mut chunks: ChunkStream,
     ) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let failed = |e: io::Error| unreachable(target, &e);
+            let failed = |e: io::Error| unreachable_error(target, &e);
             let mut stream = self.connection(&target.addr).await.map_err(failed)?;
             send(&mut stream, SNAPSHOT, &[]).await.map_err(failed)?;
             while let Some(chunk) = chunks.next().await {
@@ -145,7 +145,7 @@ async fn receive_snapshot(
     replica: &Replica,
 ) -> io::Result<Result<Vec<u8>, StoreError>> {
     let (chunks, received) = tokio::sync::mpsc::channel(2);
-    let read = async move {
+    let read_chunks = async move {
         while let (CHUNK, chunk) = receive(stream).await? {
             // A closed receiver means that the handler has already produced its result.
             let _ = chunks.send(Ok(chunk)).await;
@@ -153,6 +153,6 @@ async fn receive_snapshot(
         io::Result::Ok(())
     };
     let handled = replica.handle_snapshot(Box::pin(ReceiverStream::new(received)));
-    let (read, handled) = tokio::join!(read, handled);
-    read.map(|()| handled)
+    let (read_result, handled) = tokio::join!(read_chunks, handled);
+    read_result.map(|()| handled)
 }

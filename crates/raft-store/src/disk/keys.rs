@@ -34,13 +34,13 @@ impl DataKeys {
 
     /// Parses the output of [`Self::bytes`]. Returns `None` if the input is empty or not a multiple of the key length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (keys, rest) = bytes.as_chunks::<DATA_KEY_BYTES>();
-        let is_valid = rest.is_empty() && !keys.is_empty();
+        let (keys, remainder) = bytes.as_chunks::<DATA_KEY_BYTES>();
+        let is_valid = remainder.is_empty() && !keys.is_empty();
         is_valid.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
     }
 
     /// Serializes the keys by concatenating them, newest first.
-    pub fn bytes(&self) -> Zeroizing<Vec<u8>> {
+    pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(self.0.len() * DATA_KEY_BYTES));
         self.0.iter().for_each(|key| bytes.extend_from_slice(&**key));
         bytes
@@ -48,7 +48,7 @@ impl DataKeys {
 
     /// Drops all keys except the newest. Call this after [`crate::Replica::reseal`] has completed a rotation.
     #[must_use]
-    pub fn newest(mut self) -> Self {
+    pub fn without_old_keys(mut self) -> Self {
         self.0.truncate(1);
         self
     }
@@ -83,10 +83,10 @@ mod tests {
     fn keys_round_trip_newest_first() {
         let keys = DataKeys::from([1; 32]).rotated([2; 32]);
         assert!(keys.is_rotating());
-        let decoded = DataKeys::from_bytes(&keys.bytes()).unwrap();
+        let decoded = DataKeys::from_bytes(&keys.to_bytes()).unwrap();
         assert_eq!(decoded.iter().collect::<Vec<_>>(), [&[2; 32], &[1; 32]]);
-        assert!(!decoded.clone().newest().is_rotating());
-        assert_eq!(decoded.newest().iter().collect::<Vec<_>>(), [&[2; 32]]);
+        assert!(!decoded.clone().without_old_keys().is_rotating());
+        assert_eq!(decoded.without_old_keys().iter().collect::<Vec<_>>(), [&[2; 32]]);
         assert!(DataKeys::from_bytes(&[1; 31]).is_none());
         assert!(DataKeys::from_bytes(&[]).is_none());
     }

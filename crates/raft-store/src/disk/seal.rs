@@ -134,15 +134,15 @@ impl Sealer {
 
     /// Verifies and decrypts a record.
     pub(crate) fn open(&self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, RecordError> {
-        let (stored, rest) =
+        let (stored_checksum, payload) =
             record.split_first_chunk::<CHECKSUM_LEN>().ok_or(RecordError::Truncated)?;
-        let (key_id, after) =
-            rest.split_first_chunk::<KEY_ID_LEN>().ok_or(RecordError::Truncated)?;
-        let (epoch, after) =
-            after.split_first_chunk::<EPOCH_LEN>().ok_or(RecordError::Truncated)?;
+        let (key_id, remaining) =
+            payload.split_first_chunk::<KEY_ID_LEN>().ok_or(RecordError::Truncated)?;
+        let (epoch, remaining) =
+            remaining.split_first_chunk::<EPOCH_LEN>().ok_or(RecordError::Truncated)?;
         let (counter, body) =
-            after.split_first_chunk::<COUNTER_LEN>().ok_or(RecordError::Truncated)?;
-        if u32::from_be_bytes(*stored) != checksum(context, rest) {
+            remaining.split_first_chunk::<COUNTER_LEN>().ok_or(RecordError::Truncated)?;
+        if u32::from_be_bytes(*stored_checksum) != checksum(context, payload) {
             return Err(RecordError::Checksum);
         }
         let key = self.epoch_key(*key_id, *epoch).ok_or(RecordError::Decrypt)?;
@@ -215,10 +215,10 @@ fn nonce(counter: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-fn checksum(context: &[u8], rest: &[u8]) -> u32 {
+fn checksum(context: &[u8], payload: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(context);
-    hasher.update(rest);
+    hasher.update(payload);
     hasher.finalize()
 }
 

@@ -30,7 +30,7 @@ impl Sled {
         Ok(backend)
     }
 
-    fn failed(&self, error: impl Display) -> io::Error {
+    fn io_error(&self, error: impl Display) -> io::Error {
         failed(&self.path, error)
     }
 
@@ -57,7 +57,7 @@ impl Sled {
     }
 }
 
-fn failed(path: &Path, error: impl Display) -> io::Error {
+fn io_error(path: &Path, error: impl Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
 }
 

@@ -108,13 +108,13 @@ pub fn write_archive(
         node_id: m.node_id.clone(),
         addr: m.addr.clone(),
     });
-    let first = MetaFrame {
+    let meta_frame = MetaFrame {
         index: view.version(),
         term: meta.term,
         saved_at_ns: meta.saved_at_ns,
         members: members.collect(),
     };
-    emit(&frames.seal(b'c', first.encode_to_vec())?)?;
+    emit(&frames.seal(b'c', meta_frame.encode_to_vec())?)?;
     for chunk in chunks(&view.0) {
         emit(&frames.seal(b'd', chunk)?)?;
     }
@@ -129,11 +129,11 @@ pub fn read_archive(
 ) -> Result<(ArchiveMeta, View), ArchiveError> {
     let header = read_header(&mut input, key)?;
     let mut frames = FrameCipher::new(key, header)?;
-    let (kind, first) = frames.read(&mut input)?;
+    let (kind, meta_bytes) = frames.read(&mut input)?;
     if kind != b'c' {
         return Err(MALFORMED);
     }
-    let first = MetaFrame::decode(&*first).map_err(|_| MALFORMED)?;
+    let meta_frame = MetaFrame::decode(&*meta_bytes).map_err(|_| MALFORMED)?;
     let mut decoder = SnapshotDecoder::default();
     let end = loop {
         match frames.read(&mut input)? {
@@ -145,11 +145,11 @@ pub fn read_archive(
     if input.read(&mut [0])? != 0 {
         return Err(ArchiveError::Corrupted("unexpected data after the end marker"));
     }
-    let state = decoder.finish(first.index, end).map_err(|_| MALFORMED)?;
-    let members = first.members.into_iter();
+    let state = decoder.finish(meta_frame.index, end).map_err(|_| MALFORMED)?;
+    let members = meta_frame.members.into_iter();
     let members =
         members.map(|m| Member { raft_id: m.raft_id, node_id: m.node_id, addr: m.addr }).collect();
-    let (index, term, saved_at_ns) = (first.index, first.term, first.saved_at_ns);
+    let (index, term, saved_at_ns) = (meta_frame.index, meta_frame.term, meta_frame.saved_at_ns);
     Ok((ArchiveMeta { index, term, saved_at_ns, members }, View(Arc::new(state))))
 }
 
@@ -169,8 +169,8 @@ fn build_header(key: &[u8; 32], salt: &[u8; SALT_LEN]) -> [u8; HEADER_LEN] {
 fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN], ArchiveError> {
     let mut header = [0; HEADER_LEN];
     let mut magic = [0; 8];
-    let read = read_full(input, &mut magic)?;
-    if read < magic.len() || magic != *MAGIC {
+    let bytes_read = read_full(input, &mut magic)?;
+    if bytes_read < magic.len() || magic != *MAGIC {
         return Err(ArchiveError::InvalidFormat);
     }
     header[..8].copy_from_slice(&magic);
@@ -190,16 +190,16 @@ fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN]
 
 /// Reads until `buffer` is full or EOF is reached. Returns the number of bytes read.
 fn read_full(input: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut read = 0;
-    while read < buffer.len() {
-        match input.read(&mut buffer[read..]) {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match input.read(&mut buffer[filled..]) {
             Ok(0) => break,
-            Ok(n) => read += n,
+            Ok(n) => filled += n,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(read)
+    Ok(filled)
 }
 
 /// Encrypts or decrypts the frames of one archive in order.

@@ -72,15 +72,15 @@ impl OfflineReplica {
                 node_id: identity.node_id,
                 term: metadata.term,
                 last_term: tables.last.map_or(0, |last| last.leader_id.term),
-                committed: metadata.committed.max(tables.snapshot),
+                committed: metadata.committed.max(tables.snapshot_index),
                 members: tables.members(),
                 view: View(Arc::new(tables.state)),
             })
         };
         // redb panics on some kinds of corruption.
         let corrupted = || StoreError::Fatal(format!("{} is corrupted", path.display()));
-        let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
-        read.map_err(|_| corrupted())?.map_err(|e| StoreError::Fatal(e.to_string()))
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
+        result.map_err(|_| corrupted())?.map_err(|e| StoreError::Fatal(e.to_string()))
     }
 }
 
@@ -90,7 +90,7 @@ struct Replay {
     last: Option<LogId>,
     membership: Membership,
     /// Index of the snapshot from which the replay started.
-    snapshot: u64,
+    snapshot_index: u64,
 }
 
 impl Replay {
@@ -100,11 +100,11 @@ impl Replay {
                 state: State::default(),
                 last: None,
                 membership: Membership::default(),
-                snapshot: 0,
+                snapshot_index: 0,
             });
         };
         Ok(Self {
-            snapshot: meta.last_log_id.map_or(0, |last| last.index),
+            snapshot_index: meta.last_log_id.map_or(0, |last| last.index),
             last: meta.last_log_id,
             membership: meta.last_membership.membership().clone(),
             state,

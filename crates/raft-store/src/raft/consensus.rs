@@ -181,7 +181,7 @@ impl Consensus {
             QuorumStatus::new(members.iter().filter(voter))
         };
         let statuses: Vec<QuorumStatus<'_>> = configs.iter().map(status_for).collect();
-        let failing = statuses.iter().find(|statuses| !statuses.has_quorum()).or(statuses.first());
+        let failing = statuses.iter().find(|status| !status.has_quorum()).or(statuses.first());
         let reason = failing
             .map_or_else(|| "the cluster has no managers".to_owned(), QuorumStatus::to_string);
         StoreError::NoQuorum { reason }

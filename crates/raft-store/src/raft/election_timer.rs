@@ -126,7 +126,7 @@ impl State {
             if self.leader.take().is_some() {
                 self.follower.clear_leader(now);
             }
-            return self.follower.is_expired(now, random_jitter).then_some(TimerEvent::Election);
+            return self.follower.advance(now, random_jitter).then_some(TimerEvent::Election);
         }
         let (timeouts, election_timeout) = (self.timeouts, self.follower.election_timeout());
         let leader =

@@ -381,7 +381,7 @@ impl Shared {
     }
 }
 
-fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
+fn to_half_open(range: impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
         Bound::Excluded(before) => before.saturating_add(1),
@@ -400,7 +400,7 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        let (from, to) = bounds(range);
+        let (from, to) = to_half_open(range);
         self.read(from, to, usize::MAX).await
     }
 

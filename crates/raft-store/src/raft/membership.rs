@@ -62,11 +62,11 @@ impl Consensus {
         if existing.is_some_and(|existing| existing.voter) {
             return Ok(());
         }
-        let stale = |m: &&MemberState| {
+        let is_stale = |m: &&MemberState| {
             m.member.node_id == member.node_id && m.member.raft_id != member.raft_id
         };
         // Collect first, because holding the iterator across an await would make the future `!Send`.
-        let stale: Vec<&MemberState> = members.iter().filter(stale).collect();
+        let stale: Vec<&MemberState> = members.iter().filter(is_stale).collect();
         for stale in stale {
             self.evict_member(stale).await?;
         }
@@ -117,12 +117,12 @@ impl Consensus {
     pub(crate) async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.members();
-        let on_node: Vec<&MemberState> =
+        let targets: Vec<&MemberState> =
             members.iter().filter(|m| m.member.node_id == node_id).collect();
-        if on_node.is_empty() {
+        if targets.is_empty() {
             return Err(StoreError::NotFound { kind: "manager", id: node_id.to_owned() });
         }
-        for target in on_node {
+        for target in targets {
             self.evict_member(target).await?;
         }
         Ok(())

@@ -65,16 +65,17 @@ impl Peer {
         &self,
         rpc: RaftRpc,
         body: Vec<u8>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Rpc<M> {
         let call = self.transport.call(&self.target, rpc, body);
-        let response = tokio::time::timeout(limit, call).await;
-        let response = response.map_err(|_| self.timeout_error(limit))?.map_err(transport_error)?;
+        let response = tokio::time::timeout(timeout, call).await;
+        let response =
+            response.map_err(|_| self.timeout_error(timeout))?.map_err(transport_error)?;
         wire::decode(&response, "response").map_err(decode_error)
     }
 
-    fn timeout_error(&self, limit: Duration) -> RPCError<Types> {
-        let text = format!("manager {} did not respond within {limit:?}", self.target.addr);
+    fn timeout_error(&self, timeout: Duration) -> RPCError<Types> {
+        let text = format!("manager {} did not respond within {timeout:?}", self.target.addr);
         RPCError::Network(NetworkError::from_string(text))
     }
 }

@@ -90,8 +90,8 @@ pub(crate) fn chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
         if pending.is_empty() {
             return None;
         }
-        let rest = pending.split_off(pending.len().min(CHUNK_BYTES));
-        Some(std::mem::replace(&mut pending, rest))
+        let remainder = pending.split_off(pending.len().min(CHUNK_BYTES));
+        Some(std::mem::replace(&mut pending, remainder))
     })
 }
 
@@ -106,18 +106,18 @@ pub(crate) struct SnapshotDecoder {
 impl SnapshotDecoder {
     pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), WireError> {
         self.pending.extend_from_slice(chunk);
-        let mut rest = &self.pending[..];
+        let mut remaining = &self.pending[..];
         loop {
-            let mut body = rest;
+            let mut body = remaining;
             // A length prefix that spans two chunks is decoded once the next chunk arrives.
             let Ok(length) = prost::decode_length_delimiter(&mut body) else { break };
             let Some(encoded) = body.get(..length) else { break };
             let item = Item::decode(encoded).map_err(|_| WireError("snapshot"))?;
             insert(&mut self.state, item)?;
             self.items += 1;
-            rest = &body[length..];
+            remaining = &body[length..];
         }
-        self.pending = rest.to_vec();
+        self.pending = remaining.to_vec();
         Ok(())
     }
 

@@ -114,7 +114,7 @@ pub(crate) struct VoteCall {
     pub(crate) transfer: bool,
     /// Whether this is a pre-vote, which does not change the recipient's vote.
     #[prost(bool, tag = "5")]
-    pub(crate) pre: bool,
+    pub(crate) pre_vote: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -160,7 +160,7 @@ pub(crate) struct SnapshotHeader {
     #[prost(message, optional, tag = "1")]
     pub(crate) last: Option<Position>,
     #[prost(message, optional, tag = "2")]
-    pub(crate) group_at: Option<Position>,
+    pub(crate) group_position: Option<Position>,
     #[prost(message, optional, tag = "3")]
     pub(crate) group: Option<Group>,
     /// Version of the tables.
@@ -317,7 +317,7 @@ impl SnapshotHeader {
     pub(crate) fn new(meta: &SnapshotMeta, version: u64) -> Self {
         Self {
             last: meta.last_log_id.as_ref().map(Position::from),
-            group_at: meta.last_membership.log_id().as_ref().map(Position::from),
+            group_position: meta.last_membership.log_id().as_ref().map(Position::from),
             group: Some(meta.last_membership.membership().into()),
             version,
         }
@@ -328,7 +328,8 @@ impl SnapshotHeader {
         // An empty membership is valid before the store is initialized.
         let membership =
             if group.configs.is_empty() { Membership::default() } else { group.membership()? };
-        let last_membership = StoredMembership::new(self.group_at.map(Into::into), membership);
+        let last_membership =
+            StoredMembership::new(self.group_position.map(Into::into), membership);
         Ok(SnapshotMeta { last_log_id: self.last.map(Into::into), last_membership })
     }
 }
@@ -396,13 +397,13 @@ impl AppendReply {
 }
 
 impl VoteCall {
-    pub(crate) fn new(target: u64, pre: bool, request: &VoteRequest<Types>) -> Self {
+    pub(crate) fn new(target: u64, pre_vote: bool, request: &VoteRequest<Types>) -> Self {
         Self {
             target,
             vote: Some((&request.vote).into()),
             last: request.last_log_id.as_ref().map(Into::into),
             transfer: request.leadership_transfer,
-            pre,
+            pre_vote,
         }
     }
 

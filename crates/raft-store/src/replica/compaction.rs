@@ -28,7 +28,7 @@ pub(super) struct Compactor {
     pub(super) log: Log,
     pub(super) snapshot: SnapshotFile,
     /// Total entry size in bytes that triggers a snapshot.
-    pub(super) bytes: u64,
+    pub(super) snapshot_bytes: u64,
     pub(super) limits: watch::Receiver<LogLimits>,
 }
 
@@ -36,19 +36,23 @@ impl Compactor {
     /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full disk.
     pub(super) async fn compact(&self, consensus: &Consensus, is_full: bool) {
         self.compact_by_count(consensus).await;
-        let bytes =
-            if is_full { self.bytes.min(self.log.max_bytes_when_full()) } else { self.bytes };
+        let bytes = if is_full {
+            self.snapshot_bytes.min(self.log.max_bytes_when_full())
+        } else {
+            self.snapshot_bytes
+        };
         // Fast path that avoids a filesystem access.
         if self.log.bytes_after(None) <= bytes {
             return;
         }
-        let allowed = if is_full { bytes } else { bytes.max(self.snapshot.bytes()) };
+        let max_bytes = if is_full { bytes } else { bytes.max(self.snapshot.bytes()) };
         let snapshot = consensus.metrics().snapshot.map(|log_id| log_id.index);
         let trigger = consensus.raft.trigger();
         // An error means that the core has stopped, which `spawn_monitor` handles.
-        if self.log.bytes_after(snapshot) > allowed {
+        if self.log.bytes_after(snapshot) > max_bytes {
             let _ = trigger.snapshot().await;
-        } else if let (Some(excess), Some(snapshot)) = (self.log.purge_index(2 * allowed), snapshot)
+        } else if let (Some(excess), Some(snapshot)) =
+            (self.log.purge_index(2 * max_bytes), snapshot)
         {
             let _ = trigger.purge_log(excess.min(snapshot)).await;
         }
@@ -58,12 +62,12 @@ impl Compactor {
         let metrics = consensus.metrics();
         let snapshot = metrics.snapshot.map_or(0, |log_id| log_id.index);
         let applied = metrics.last_applied.map_or(0, |log_id| log_id.index);
-        let covered = snapshot.saturating_sub(retained_entries);
+        let purge_index = snapshot.saturating_sub(retained_entries);
         // An error means that the core has stopped, which `spawn_monitor` handles.
         if applied.saturating_sub(snapshot) >= snapshot_every {
             let _ = consensus.raft.trigger().snapshot().await;
-        } else if covered > self.log.purged().unwrap_or_default() {
-            let _ = consensus.raft.trigger().purge_log(covered).await;
+        } else if purge_index > self.log.purged().unwrap_or_default() {
+            let _ = consensus.raft.trigger().purge_log(purge_index).await;
         }
     }
 }

@@ -22,7 +22,7 @@ impl Replica {
         let compactor = Compactor {
             log: self.0.log.clone(),
             snapshot: self.0.snapshot.clone(),
-            bytes: self.0.config.snapshot_bytes,
+            snapshot_bytes: self.0.config.snapshot_bytes,
             limits: self.0.limits.subscribe(),
         };
         // Poll periodically, because the leader lease can expire without a metrics update.

@@ -77,14 +77,14 @@ impl Replica {
                 let call: VoteCall = wire::decode(body, "vote")?;
                 let consensus = self.check_target(call.target)?;
                 self.check_sender(from, call.vote)?;
-                let (pre, request) = (call.pre, call.request()?);
-                let response = if pre {
+                let (is_pre_vote, request) = (call.pre_vote, call.request()?);
+                let response = if is_pre_vote {
                     consensus.raft.pre_vote(request).await
                 } else {
                     consensus.raft.vote(request).await
                 };
                 let mut reply = VoteReply::from(response.map_err(fatal_error)?);
-                if pre {
+                if is_pre_vote {
                     reply.granted &= !consensus.timer.has_live_leader();
                 } else if reply.granted {
                     consensus.timer.clear_leader();
@@ -121,12 +121,12 @@ impl Replica {
         mut chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
         let truncated = || StoreError::Rejected("snapshot stream is truncated".to_owned());
-        let first =
+        let begin =
             next_frame(&mut chunks).await?.and_then(|frame| frame.begin).ok_or_else(truncated)?;
-        let consensus = self.check_target(first.target)?;
-        self.check_sender(from, first.vote)?;
-        let vote = wire::vote(first.vote)?;
-        let header = first.header.ok_or(WireError("snapshot"))?;
+        let consensus = self.check_target(begin.target)?;
+        self.check_sender(from, begin.vote)?;
+        let vote = wire::vote(begin.vote)?;
+        let header = begin.header.ok_or(WireError("snapshot"))?;
         let version = header.version;
         let meta = header.meta()?;
         // Reject early, using the size of the previous snapshot as an estimate.

@@ -130,7 +130,7 @@ impl Queue {
     /// Returns the number of transactions in the open batch with this ID.
     fn transaction_count(&self, id: u64) -> usize {
         let open = self.open.as_ref().filter(|open| open.id == id);
-        open.map_or(0, |open| open.batch.transactions())
+        open.map_or(0, |open| open.batch.transaction_count())
     }
 
     /// Returns the uncommitted batch on which a new transaction in `term` depends.
@@ -185,7 +185,7 @@ impl Committer {
         mut body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
         let consensus = self.consensus.get().ok_or(StoreError::NotLeader { leader: None })?;
-        let mut attempts = MAX_ATTEMPTS;
+        let mut attempts_left = MAX_ATTEMPTS;
         loop {
             let term = consensus.leader_term().boxed().await?;
             let step = {
@@ -214,8 +214,8 @@ impl Committer {
             match outcome {
                 Outcome::Applied => return response,
                 Outcome::Failed(error) => return Err(error.into()),
-                Outcome::Retry(_) if attempts > 1 => attempts -= 1,
-                Outcome::Retry(error) => return Err(unstable_leadership(&error).into()),
+                Outcome::Retry(_) if attempts_left > 1 => attempts_left -= 1,
+                Outcome::Retry(error) => return Err(unstable_leadership_error(&error).into()),
             }
         }
     }
@@ -228,10 +228,10 @@ impl Committer {
         (now_ns, request_id): (i64, &str),
         body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Step<R, E> {
-        queue.abandon(|open| open.term != term, retry("raft term changed"));
+        queue.abandon(|open| open.term != term, retry_outcome("raft term changed"));
         queue.abandon(
             |open| open.batch.is_aborted(),
-            retry("another transaction in the batch panicked"),
+            retry_outcome("another transaction in the batch panicked"),
         );
         let pending = queue.pending(term);
         let Some(open) = &mut queue.open else {
@@ -242,7 +242,7 @@ impl Committer {
                     Step::Joined(result, self.open_batch(queue, consensus, term, batch))
                 }
                 // An empty batch accepts any transaction within the size limit.
-                Attempt::Full => Step::Done(Err(too_large().into()), None),
+                Attempt::Full => Step::Done(Err(too_large_error().into()), None),
             };
         };
         match run_in_batch(&mut open.batch, request_id, body) {
@@ -317,7 +317,7 @@ impl Committer {
         let mut queue = self.queue();
         let OpenBatch { term, batch, result, .. } = queue.open.take_if(|open| open.id == id)?;
         if batch.is_aborted() {
-            result.send_replace(Some(retry("another transaction in the batch panicked")));
+            result.send_replace(Some(retry_outcome("another transaction in the batch panicked")));
             return None;
         }
         let Some(finished) = batch.finish() else {
@@ -344,7 +344,7 @@ impl Committer {
             Err(_) => None,
         };
         if let Some(result) = result {
-            return result.unwrap_or_else(stopped);
+            return result.unwrap_or_else(stopped_outcome);
         }
         let unsent = Outcome::Failed(consensus.no_quorum());
         let mut queue = self.queue();
@@ -386,19 +386,19 @@ fn run_in_batch<R, E: From<StoreError>>(
     Attempt::Added(result)
 }
 
-fn too_large() -> StoreError {
+fn too_large_error() -> StoreError {
     StoreError::TooLarge { size: MAX_COMMAND_BYTES, limit: MAX_COMMAND_BYTES }
 }
 
-fn stopped() -> Outcome {
+fn stopped_outcome() -> Outcome {
     Outcome::Failed(StoreError::Fatal(STOPPED.to_owned()))
 }
 
-fn retry(reason: &str) -> Outcome {
+fn retry_outcome(reason: &str) -> Outcome {
     Outcome::Retry(StoreError::Rejected(reason.to_owned()))
 }
 
-fn unstable_leadership(error: &StoreError) -> StoreError {
+fn unstable_leadership_error(error: &StoreError) -> StoreError {
     // Report a transient error, so that the caller can retry.
     StoreError::NoQuorum { reason: format!("leadership is unstable ({error})") }
 }

@@ -23,7 +23,7 @@ use crate::{Action, Change};
 
 /// Source of the version that an update is based on.
 #[derive(Debug, Clone, Copy)]
-enum Read {
+enum VersionSource {
     /// The transaction's current view.
     Now,
     /// The store before the command.
@@ -35,7 +35,7 @@ enum Read {
 #[derive(Debug, Clone)]
 enum Step {
     CreateSecret { id: u8, name: u8 },
-    RenameSecret { id: u8, name: u8, read: Read },
+    RenameSecret { id: u8, name: u8, source: VersionSource },
     RemoveSecret { id: u8 },
     PutTask { id: u8, row: TaskRow },
     RemoveTask { id: u8 },
@@ -51,20 +51,20 @@ type ServiceRow = (u8, u8, u8);
 const DESIRED: [TaskState; 3] = [TaskState::Ready, TaskState::Running, TaskState::Shutdown];
 
 fn step() -> impl Strategy<Value = Step> {
-    let few = || 0..6_u8;
-    let three = || 0..3_u8;
-    let read = prop_oneof![8 => Just(Read::Now), 2 => Just(Read::Before), 1 => Just(Read::Never)];
+    let id_range = || 0..6_u8;
+    let small_range = || 0..3_u8;
+    let source = prop_oneof![8 => Just(VersionSource::Now), 2 => Just(VersionSource::Before), 1 => Just(VersionSource::Never)];
     prop_oneof![
-        2 => (few(), few()).prop_map(|(id, name)| Step::CreateSecret { id, name }),
-        2 => (few(), few(), read)
-            .prop_map(|(id, name, read)| Step::RenameSecret { id, name, read }),
-        1 => few().prop_map(|id| Step::RemoveSecret { id }),
-        4 => (0..12_u8, (three(), three(), three(), three()))
+        2 => (id_range(), id_range()).prop_map(|(id, name)| Step::CreateSecret { id, name }),
+        2 => (id_range(), id_range(), source)
+            .prop_map(|(id, name, source)| Step::RenameSecret { id, name, source }),
+        1 => id_range().prop_map(|id| Step::RemoveSecret { id }),
+        4 => (0..12_u8, (small_range(), small_range(), small_range(), small_range()))
             .prop_map(|(id, row)| Step::PutTask { id, row }),
         1 => (0..12_u8).prop_map(|id| Step::RemoveTask { id }),
-        2 => (three(), (0..8_u8, 0..8_u8, 0..8_u8))
+        2 => (small_range(), (0..8_u8, 0..8_u8, 0..8_u8))
             .prop_map(|(id, row)| Step::PutService { id, row }),
-        1 => three().prop_map(|id| Step::RemoveService { id }),
+        1 => small_range().prop_map(|id| Step::RemoveService { id }),
     ]
 }
 
@@ -128,7 +128,7 @@ fn already_exists(name: String) -> Result<(), StoreError> {
     Err(StoreError::AlreadyExists { kind: "secret", name })
 }
 
-fn removed<T>(row: Option<T>, kind: &'static str, id: String) -> Result<(), StoreError> {
+fn require_found<T>(row: Option<T>, kind: &'static str, id: String) -> Result<(), StoreError> {
     row.map(|_| ()).ok_or(StoreError::NotFound { kind, id })
 }
 
@@ -146,29 +146,29 @@ impl ModelTransaction<'_> {
                 self.base_versions.insert(id, 0);
                 current.secrets.insert(id, (name, self.index));
             }
-            Step::RenameSecret { id, name, read } => return self.rename(id, name, read),
+            Step::RenameSecret { id, name, source } => return self.rename(id, name, source),
             Step::RemoveSecret { id } => {
-                return removed(current.secrets.remove(&id), "secret", format!("s{id}"));
+                return require_found(current.secrets.remove(&id), "secret", format!("s{id}"));
             }
             Step::PutTask { id, row } => drop(current.tasks.insert(id, (row, self.index))),
             Step::RemoveTask { id } => {
-                return removed(current.tasks.remove(&id), "task", format!("t{id:02}"));
+                return require_found(current.tasks.remove(&id), "task", format!("t{id:02}"));
             }
             Step::PutService { id, row } => drop(current.services.insert(id, (row, self.index))),
             Step::RemoveService { id } => {
-                return removed(current.services.remove(&id), "service", format!("v{id}"));
+                return require_found(current.services.remove(&id), "service", format!("v{id}"));
             }
         }
         Ok(())
     }
 
-    fn rename(&mut self, id: u8, name: u8, read: Read) -> Result<(), StoreError> {
+    fn rename(&mut self, id: u8, name: u8, source: VersionSource) -> Result<(), StoreError> {
         let stored = self.current.secrets.get(&id).map(|row| row.1);
-        let Some(actual) = stored else { return removed(stored, "secret", format!("s{id}")) };
-        let expected = match read {
-            Read::Now => actual,
-            Read::Before => self.before.secrets.get(&id).map_or(0, |row| row.1),
-            Read::Never => 0,
+        let Some(actual) = stored else { return require_found(stored, "secret", format!("s{id}")) };
+        let expected = match source {
+            VersionSource::Now => actual,
+            VersionSource::Before => self.before.secrets.get(&id).map_or(0, |row| row.1),
+            VersionSource::Never => 0,
         };
         if expected != actual && self.base_versions.get(&id) != Some(&expected) {
             let id = format!("s{id}");
@@ -195,11 +195,11 @@ fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), Store
     }
     match *step {
         Step::CreateSecret { id, name } => tx.create(secret(id, name)),
-        Step::RenameSecret { id, name, read } => {
-            let existing = match read {
-                Read::Now => tx.view().get::<Secret>(&format!("s{id}")),
-                Read::Before => before.get(&format!("s{id}")),
-                Read::Never => None,
+        Step::RenameSecret { id, name, source } => {
+            let existing = match source {
+                VersionSource::Now => tx.view().get::<Secret>(&format!("s{id}")),
+                VersionSource::Before => before.get(&format!("s{id}")),
+                VersionSource::Never => None,
             };
             let meta = existing.and_then(|s| s.meta);
             tx.update(Secret { meta, ..secret(id, name) })
@@ -261,9 +261,9 @@ impl Model {
             matching.map(|(id, _)| format!("t{id:02}")).collect()
         };
         let (service, node) = (format!("v{n}"), format!("h{n}"));
-        assert_eq!(ids(view.tasks_of_service(&service)), scan(&|row| row.0 == n));
-        assert_eq!(ids(view.tasks_of_node(&node)), scan(&|row| row.1 == n));
-        let desired = view.tasks_desired(DESIRED[usize::from(n)]);
+        assert_eq!(ids(view.tasks_by_service(&service)), scan(&|row| row.0 == n));
+        assert_eq!(ids(view.tasks_by_node(&node)), scan(&|row| row.1 == n));
+        let desired = view.tasks_by_desired_state(DESIRED[usize::from(n)]);
         assert_eq!(ids(desired), scan(&|row| row.3 == n));
     }
 

@@ -154,7 +154,7 @@ async fn task_indexes_track_service_and_node() {
         ..Task::default()
     };
     create(&store, task("")).await.unwrap();
-    assert_eq!(store.view().tasks_of_node("").count(), 1);
+    assert_eq!(store.view().tasks_by_node("").count(), 1);
     let assign = store.transact(1, |tx| {
         let mut task = tx.view().get::<Task>("t1").unwrap().clone();
         task.node_id = "n1".into();
@@ -162,12 +162,12 @@ async fn task_indexes_track_service_and_node() {
     });
     assign.await.unwrap();
     let view = store.view();
-    assert_eq!(view.tasks_of_node("").count(), 0);
-    assert_eq!(view.tasks_of_node("n1").count(), 1);
-    assert_eq!(view.tasks_of_service("svc").next().unwrap().version(), 2);
+    assert_eq!(view.tasks_by_node("").count(), 0);
+    assert_eq!(view.tasks_by_node("n1").count(), 1);
+    assert_eq!(view.tasks_by_service("svc").next().unwrap().version(), 2);
     store.transact(1, |tx| tx.remove::<Task>("t1")).await.unwrap();
-    assert_eq!(store.view().tasks_of_service("svc").count(), 0);
-    assert_eq!(view.tasks_of_service("svc").count(), 1, "old view should be unchanged");
+    assert_eq!(store.view().tasks_by_service("svc").count(), 0);
+    assert_eq!(view.tasks_by_service("svc").count(), 1, "old view should be unchanged");
 }
 
 #[tokio::test]
@@ -351,10 +351,10 @@ async fn indexes_tasks_by_desired_state() {
     }
     let view = store.view();
     let ids = |tasks: Vec<&Task>| tasks.iter().map(|t| t.id.clone()).collect::<Vec<_>>();
-    let running = ids(view.tasks_desired(TaskState::Running).collect());
+    let running = ids(view.tasks_by_desired_state(TaskState::Running).collect());
     assert_eq!(running, ["new", "two"]);
     store.transact(1, |tx| tx.remove::<Task>("new")).await.unwrap();
-    assert_eq!(ids(store.view().tasks_desired(TaskState::Running).collect()), ["two"]);
+    assert_eq!(ids(store.view().tasks_by_desired_state(TaskState::Running).collect()), ["two"]);
 }
 
 #[tokio::test]

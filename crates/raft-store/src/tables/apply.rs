@@ -70,7 +70,7 @@ pub(crate) fn apply(base: &State, command: RaftCommand, index: u64) -> Result<Ap
         return Err(StoreError::Rejected(message));
     }
     for request_id in &command.request_ids {
-        if let Some(version) = base.request(request_id) {
+        if let Some(version) = base.request_version(request_id) {
             return Err(StoreError::Duplicate { request_id: request_id.clone(), version });
         }
     }
@@ -137,7 +137,7 @@ fn validate_action(base: &State, action: StoreAction) -> Result<(Kind, String, S
             let old = find(base, kind, &remove.id)?;
             Ok((kind, remove.id, Step::Remove { old }))
         }
-        None => Err(unsupported()),
+        None => Err(unsupported_error()),
     }
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn key(object: &Object) -> Result<(Kind, String), StoreError> {
     let kind = object::kind(object);
     let id = object::id(object);
     if kind == Kind::Unknown {
-        return Err(unsupported());
+        return Err(unsupported_error());
     }
     id::validate(object::noun(kind), id)?;
     Ok((kind, id.to_owned()))
@@ -190,7 +190,7 @@ fn find(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
     base.table(kind).get(id).cloned().ok_or_else(not_found)
 }
 
-fn unsupported() -> StoreError {
+fn unsupported_error() -> StoreError {
     let reason = "kind or action is not supported by this version".to_owned();
     StoreError::Invalid { kind: "object", reason }
 }

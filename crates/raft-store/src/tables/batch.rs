@@ -68,7 +68,7 @@ impl Batch {
     }
 
     /// Returns the number of transactions in the batch.
-    pub(crate) fn transactions(&self) -> usize {
+    pub(crate) fn transaction_count(&self) -> usize {
         self.transactions
     }
 

@@ -34,8 +34,8 @@ pub(crate) fn encode(
     }
     // Concatenated protobuf messages are merged on decoding.
     let request_ids = request_ids.to_vec();
-    let rest = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
-    out.extend_from_slice(&rest.encode_to_vec());
+    let trailer = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
+    out.extend_from_slice(&trailer.encode_to_vec());
     out.into()
 }
 

@@ -6,7 +6,7 @@ use swarm_api::{
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KINDS: usize = 9;
+pub(crate) const KIND_COUNT: usize = 9;
 
 // Check tasks first, because they are the most common objects.
 macro_rules! dispatch {

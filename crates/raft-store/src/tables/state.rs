@@ -11,7 +11,7 @@ use swarm_api::{Kind, Object, Service, Task, TaskSpec};
 
 use super::id::Id;
 use super::object;
-use super::object::KINDS;
+use super::object::KIND_COUNT;
 use crate::tables::change::{Action, Change};
 
 /// Number of request IDs retained for deduplication. This covers minutes at full load, and clients retry within seconds.
@@ -167,7 +167,7 @@ impl Indexes {
 
     fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
         let both = [old, new];
-        let [old_key, new_key] = both.map(|task| task.map(template));
+        let [old_key, new_key] = both.map(|task| task.map(template_key));
         self.tasks_by_template.update(id, old_key, new_key);
         let [old_key, new_key] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
         self.tasks_by_node.update(id, old_key, new_key);
@@ -182,7 +182,7 @@ impl Indexes {
     }
 }
 
-fn template(task: &Task) -> (Id, u64) {
+fn template_key(task: &Task) -> (Id, u64) {
     (task.service_id.as_str().into(), task.spec_version)
 }
 
@@ -204,7 +204,7 @@ fn configs(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) version: u64,
-    tables: [Table; KINDS],
+    tables: [Table; KIND_COUNT],
     indexes: Indexes,
     // Applied requests, indexed by ID for lookup and by version for eviction.
     requests: OrdMap<Arc<str>, u64>,
@@ -218,7 +218,7 @@ impl State {
     }
 
     /// Returns the version at which the request was applied, if it is still retained.
-    pub(crate) fn request(&self, id: &str) -> Option<u64> {
+    pub(crate) fn request_version(&self, id: &str) -> Option<u64> {
         self.requests.get(id).copied()
     }
 
@@ -242,7 +242,7 @@ impl State {
     /// Prepares an object for storage. Tasks created from the same template share one spec allocation.
     pub(crate) fn intern(&self, mut object: Object) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
-            let siblings = self.indexes.tasks_by_template.get(template(task));
+            let siblings = self.indexes.tasks_by_template.get(template_key(task));
             let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
             let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
             if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {

@@ -27,7 +27,7 @@ struct RecentCommits {
     commits: VecDeque<Arc<Commit>>,
     changes: usize,
     /// Commits up to this version may be missing.
-    floor: u64,
+    evicted_version: u64,
 }
 
 impl RecentCommits {
@@ -37,13 +37,13 @@ impl RecentCommits {
         while self.changes > MAX_BUFFERED_CHANGES && self.commits.len() > 1 {
             let Some(oldest) = self.commits.pop_front() else { break };
             self.changes -= oldest.changes.len();
-            self.floor = oldest.version;
+            self.evicted_version = oldest.version;
         }
     }
 
     /// Returns the first commit after `version`, if one exists yet.
     fn after(&self, version: u64) -> Result<Option<&Arc<Commit>>, Lagged> {
-        if version < self.floor {
+        if version < self.evicted_version {
             return Err(Lagged);
         }
         let next = self.commits.partition_point(|commit| commit.version <= version);
@@ -93,7 +93,7 @@ impl Publisher {
     pub(crate) fn replace(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
-            *recent = RecentCommits { floor: state.version, ..RecentCommits::default() };
+            *recent = RecentCommits { evicted_version: state.version, ..RecentCommits::default() };
             self.current.store(state);
         }
         self.notifier.send_modify(|count| *count += 1);

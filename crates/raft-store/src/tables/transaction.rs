@@ -112,8 +112,8 @@ impl Transaction {
 
     /// Returns the old and new value of each written object of kind `T`.
     pub fn changes<T: Stored>(&self) -> impl Iterator<Item = (Option<&T>, Option<&T>)> {
-        let of_kind = self.touched.iter().filter(|touched| touched.key.0 == T::KIND);
-        of_kind.map(|UndoRecord { key: (kind, id), before, .. }| {
+        let records = self.touched.iter().filter(|touched| touched.key.0 == T::KIND);
+        records.map(|UndoRecord { key: (kind, id), before, .. }| {
             let after = self.working.0.table(*kind).get(*id);
             let after = after.and_then(|object| T::from_object(object));
             (before.as_deref().and_then(T::from_object), after)

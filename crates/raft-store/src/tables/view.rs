@@ -156,7 +156,7 @@ impl View {
     }
 
     /// Returns the service's tasks, ordered by spec version and then by ID.
-    pub fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
+    pub fn tasks_by_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let service = Id::from(service_id);
         let first = (service, 0);
         self.lookup(self.0.indexes().tasks_by_template.group(first, move |(id, _)| *id == service))
@@ -173,12 +173,12 @@ impl View {
     }
 
     /// Returns the tasks assigned to the node, ordered by ID. Pass `""` for unassigned tasks.
-    pub fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
+    pub fn tasks_by_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_node.get(node_id.into()))
     }
 
     /// Returns the tasks with this desired state, ordered by ID.
-    pub fn tasks_desired(&self, state: TaskState) -> impl Iterator<Item = &Task> {
+    pub fn tasks_by_desired_state(&self, state: TaskState) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_desired.get(state as i32))
     }
 
@@ -204,6 +204,6 @@ impl View {
 
     /// Returns the version at which the request was applied, if it is still retained.
     pub fn request_applied(&self, request_id: &str) -> Option<u64> {
-        self.0.request(request_id)
+        self.0.request_version(request_id)
     }
 }

@@ -55,9 +55,11 @@ fn full_branch_overflows_to_other_branches() {
 #[test]
 fn skips_node_with_exhausted_reservations() {
     let mut cluster = cluster([with_memory("n1", 1_000), with_memory("n2", 100_000)]);
-    for (id, on) in [("x1", "n1"), ("x2", "n2"), ("x3", "n2"), ("x4", "n2")] {
-        let existing =
-            Task { spec: Some(reserving(500).into()), ..task(id, "s1", on, TaskState::Running) };
+    for (id, node_id) in [("x1", "n1"), ("x2", "n2"), ("x3", "n2"), ("x4", "n2")] {
+        let existing = Task {
+            spec: Some(reserving(500).into()),
+            ..task(id, "s1", node_id, TaskState::Running)
+        };
         cluster.put_task(&existing);
     }
     let actual = schedule_tasks(&mut cluster, &reserving(500), &[], 2);
@@ -90,13 +92,17 @@ fn empty_cluster_has_no_suitable_node() {
 
 #[test]
 fn platform_matches_aliases_but_not_unknown_nodes() {
-    let on = |id, os: &str, architecture: &str| {
+    let with_platform = |id, os: &str, architecture: &str| {
         let mut node = node(id);
         node.description.as_mut().unwrap().platform =
             Some(Platform { os: os.into(), architecture: architecture.into() });
         node
     };
-    let nodes = [on("n1", "linux", "x86_64"), on("n2", "windows", "amd64"), node("n3")];
+    let nodes = [
+        with_platform("n1", "linux", "x86_64"),
+        with_platform("n2", "windows", "amd64"),
+        node("n3"),
+    ];
     let platforms = vec![Platform { os: "linux".into(), architecture: "amd64".into() }];
     let spec = with_placement(Placement { platforms, ..Default::default() });
     assert_eq!(schedule_tasks(&mut cluster(nodes), &spec, &[], 2), ["n1", "n1"]);
@@ -193,7 +199,7 @@ fn put_task_is_idempotent_and_removal_frees_resources() {
     cluster.put_task(&existing);
     assert_eq!(cluster.node("a").unwrap().active_for_service("s1"), 1);
     cluster.remove_task("a", "t");
-    assert_eq!(cluster.node("a").unwrap().active(), 0);
+    assert_eq!(cluster.node("a").unwrap().active_count(), 0);
     assert_eq!(schedule_tasks(&mut cluster, &reserving(50), &[], 1), ["a"]);
 }
 
@@ -244,17 +250,18 @@ fn binpack_applies_only_to_tasks_with_reservations() {
 
 #[test]
 fn skips_node_without_required_driver() {
-    let listing = |id: &str, names: &[&str]| {
+    let with_drivers = |id: &str, names: &[&str]| {
         let plugin = |name: &&str| Plugin { kind: "Network".into(), name: (*name).into() };
         let mut node = node(id);
         let engine = node.description.as_mut().unwrap().engine.get_or_insert_default();
         engine.plugins = names.iter().map(plugin).collect();
         node
     };
-    let nodes = [listing("a", &["overlay"]), listing("b", &["overlay", "macvlan:latest"])];
+    let nodes =
+        [with_drivers("a", &["overlay"]), with_drivers("b", &["overlay", "macvlan:latest"])];
     let mut cluster = cluster(nodes);
     let spec = TaskSpec::default();
-    let mut on = |driver: &'static str| {
+    let mut schedule_with_driver = |driver: &'static str| {
         let tasks = vec![Candidate { task_id: driver, node_id: None, ..Candidate::default() }];
         let network_drivers = vec![driver];
         let group = Group {
@@ -267,10 +274,10 @@ fn skips_node_without_required_driver() {
         };
         schedule(&mut cluster, &[group], 0).remove(0).outcome
     };
-    assert_eq!(on("macvlan"), Outcome::Node("b".into()));
-    assert_eq!(on("overlay"), Outcome::Node("a".into()));
+    assert_eq!(schedule_with_driver("macvlan"), Outcome::Node("b".into()));
+    assert_eq!(schedule_with_driver("overlay"), Outcome::Node("a".into()));
     let reason = "no suitable node (missing plugin on 2 nodes)";
-    assert_eq!(on("ipvlan"), Outcome::Unschedulable(reason.into()));
+    assert_eq!(schedule_with_driver("ipvlan"), Outcome::Unschedulable(reason.into()));
 }
 
 proptest! {

@@ -21,24 +21,24 @@ type CallFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>
 
 /// Returns a gRPC service backed by `world`.
 pub fn service(
-    world: FakeCluster,
+    cluster: FakeCluster,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = CallFuture>
 + Clone
 + Send
 + 'static {
     tower::service_fn(move |request: Request<Body>| -> CallFuture {
-        let world = world.clone();
+        let cluster = cluster.clone();
         Box::pin(async move {
             let path = request.uri().path().trim_start_matches("/swarm.v1.").to_owned();
             let body = request.into_body().collect().await.map(|body| body.to_bytes());
             let body = body.unwrap_or_default();
-            Ok(handle(&world, &path, body.get(5..).unwrap_or_default()))
+            Ok(handle(&cluster, &path, body.get(5..).unwrap_or_default()))
         })
     })
 }
 
-fn handle(world: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
-    let state = world.state();
+fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
+    let state = cluster.state();
     match path {
         "Control/GetCluster" => unary(GetClusterResponse { cluster: Some(state.cluster.clone()) }),
         "Control/ListNodes" => unary(ListNodesResponse { nodes: state.nodes.clone() }),
@@ -62,17 +62,17 @@ fn handle(world: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
         "Control/UpdateService" => {
             let request = decode::<UpdateServiceRequest>(body);
             drop(state);
-            world.update_service(request);
+            cluster.update_service(request);
             unary(UpdateServiceResponse::default())
         }
         "Usage/GetUsage" => unary(state.usage(decode::<GetUsageRequest>(body).window.is_some())),
         "Audit/ListAuditEvents" => {
             unary(ListAuditEventsResponse { events: state.audit_events(), ..Default::default() })
         }
-        "Watch/Watch" => streaming(world.watch()),
+        "Watch/Watch" => streaming(cluster.watch()),
         "Logs/SubscribeLogs" => {
             drop(state);
-            streaming(world.logs())
+            streaming(cluster.logs())
         }
         _ => Status::permission_denied(format!("{path} is not available in this example"))
             .into_http(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_client::Client;
-use swarm_web_ui::{Busy, Connection, Deploy, Deployment, Server, ServerConfig, User};
+use swarm_web_ui::{BusyFlag, Connection, Deploy, Deployment, Server, ServerConfig, User};
 use tokio::net::TcpListener;
 
 use fake_cluster::FakeCluster;
@@ -31,38 +31,38 @@ impl Deploy for FakeDeployer {
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let is_still = args.last().is_some_and(|arg| arg == "still");
-    let numbers = &args[..args.len() - usize::from(is_still)];
+    let is_static = args.last().is_some_and(|arg| arg == "still");
+    let numbers = &args[..args.len() - usize::from(is_static)];
     let number = |index: usize, default: usize| {
         numbers.get(index).map_or(default, |arg| arg.parse().expect("argument should be a number"))
     };
     let tasks = number(1, 24);
-    let world = FakeCluster::new(number(0, 3), tasks, number(2, (tasks / 5).max(5)));
-    let daemon = world.clone();
+    let cluster = FakeCluster::new(number(0, 3), tasks, number(2, (tasks / 5).max(5)));
+    let daemon = cluster.clone();
     let connection =
         Connection::new(Arc::new(move || Client::in_process(fake_daemon::service(daemon.clone()))));
     let hosts = vec![format!("127.0.0.1:{PORT}"), format!("localhost:{PORT}")];
-    let site = Server::new(ServerConfig {
+    let server = Server::new(ServerConfig {
         connection: connection.clone(),
         hosts,
         deploy: Some(Arc::new(FakeDeployer)),
         authenticator: None,
     });
     let listener = TcpListener::bind(("127.0.0.1", PORT)).await.expect("failed to bind port");
-    let path = site.login_path(User::new("ann".into(), connection));
+    let path = server.login_path(User::new("ann".into(), connection));
     println!("http://127.0.0.1:{PORT}{path}");
-    if !is_still {
+    if !is_static {
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(STEP_INTERVAL).await;
-                world.step();
+                cluster.step();
             }
         });
     }
     while let Ok((stream, addr)) = listener.accept().await {
-        let site = site.clone();
-        tokio::spawn(
-            async move { site.serve_connection(stream, Some(addr), Busy::default()).await },
-        );
+        let server = server.clone();
+        tokio::spawn(async move {
+            server.serve_connection(stream, Some(addr), BusyFlag::default()).await
+        });
     }
 }

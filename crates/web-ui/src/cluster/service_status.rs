@@ -30,7 +30,7 @@ pub struct TaskError {
 impl<'a> ServiceStatus<'a> {
     /// Computes the status of `service`.
     pub fn new(cluster: &Cluster, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
-        Self { service, tasks, counts: counts(cluster, service, tasks) }
+        Self { service, tasks, counts: count_tasks(cluster, service, tasks) }
     }
 
     /// Returns whether all desired tasks are running.
@@ -126,7 +126,7 @@ fn format_times(count: u32) -> String {
 }
 
 /// Counts tasks with the same rules that the managers use for `service ls`.
-fn counts(cluster: &Cluster, service: &Service, tasks: &[&Task]) -> ServiceCounts {
+fn count_tasks(cluster: &Cluster, service: &Service, tasks: &[&Task]) -> ServiceCounts {
     let newest = service.latest_run().map_or(0, |run| run.iteration);
     let is_up = |task: &Task| cluster.nodes.get(&task.node_id).is_some_and(|node| !node.is_down());
     let mut counts = ServiceCounts::default();

@@ -15,7 +15,7 @@ use axum::response::{Html, IntoResponse, Response};
 use http_body_util::BodyExt;
 
 use super::error::HttpError;
-use super::{Busy, Server};
+use super::{BusyFlag, Server};
 use crate::page;
 use crate::session::{Permit, User};
 use crate::view::View;
@@ -57,7 +57,7 @@ pub async fn require_auth(
 /// Runs an authorized request. For a logged-in user with an available permit, marks the connection as busy until the
 /// response is sent.
 async fn run_authorized(server: &Server, request: Request, next: Next) -> Response {
-    let busy = request.extensions().get::<Busy>().cloned();
+    let busy = request.extensions().get::<BusyFlag>().cloned();
     let user = request.extensions().get::<User>();
     let permit = user.and_then(|user| server.0.permits.try_acquire(&user.name));
     let Some((busy, permit)) = busy.zip(permit) else { return next.run(request).await };
@@ -77,7 +77,7 @@ async fn run_authorized(server: &Server, request: Request, next: Next) -> Respon
 
 /// Marks the connection as idle on drop.
 struct BusyGuard {
-    busy: Busy,
+    busy: BusyFlag,
     _permit: Permit,
 }
 

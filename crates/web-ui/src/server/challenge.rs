@@ -74,24 +74,24 @@ pub enum LoginError {
 pub struct Challenges {
     /// Distinguishes this process from other managers with the same host name, and from its predecessors.
     server: String,
-    started: Instant,
+    started_at: Instant,
     /// The challenges that each client has redeemed, with their expiry times.
     used: Mutex<HashMap<String, HashMap<String, Duration>>>,
 }
 
 impl Challenges {
     pub fn new() -> Self {
-        Self { server: random_id(), started: Instant::now(), used: Mutex::default() }
+        Self { server: random_id(), started_at: Instant::now(), used: Mutex::default() }
     }
 
     pub fn issue(&self) -> String {
-        format!("{}.{}.{}", self.server, self.started.elapsed().as_secs(), random_id())
+        format!("{}.{}.{}", self.server, self.started_at.elapsed().as_secs(), random_id())
     }
 
     /// Marks a challenge that `client` has signed as used.
     pub fn redeem(&self, challenge: &str, client: &str) -> Result<(), LoginError> {
         let mut used = self.used.lock();
-        let now = self.started.elapsed();
+        let now = self.started_at.elapsed();
         let issued = self.issued_at(challenge).filter(|issued| *issued <= now);
         let expiry = issued.map(|issued| issued + CHALLENGE_LIFETIME);
         let expiry = expiry.filter(|expiry| now < *expiry).ok_or(LoginError::Challenge)?;
@@ -107,8 +107,8 @@ impl Challenges {
     }
 
     fn issued_at(&self, challenge: &str) -> Option<Duration> {
-        let (server, rest) = challenge.split_once('.')?;
-        let seconds = rest.split_once('.')?.0.parse().ok()?;
+        let (server, suffix) = challenge.split_once('.')?;
+        let seconds = suffix.split_once('.')?.0.parse().ok()?;
         let is_valid = server == self.server && challenge.len() <= MAX_CHALLENGE_LEN;
         is_valid.then(|| Duration::from_secs(seconds))
     }

@@ -27,7 +27,7 @@ async fn send_request(server: &Server, method: &str, path: &str, headers: &str) 
 async fn send_raw(server: &Server, request: String) -> String {
     let (mut browser, stream) = duplex(64 << 10);
     let server = server.clone();
-    tokio::spawn(async move { server.serve_connection(stream, None, Busy::default()).await });
+    tokio::spawn(async move { server.serve_connection(stream, None, BusyFlag::default()).await });
     browser.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     browser.read_to_string(&mut response).await.unwrap();
@@ -93,7 +93,7 @@ async fn cookie_without_page_key_grants_read_only_access() {
 /// Returns whether the connection is marked busy while the request is served.
 async fn is_marked_busy(server: &Server, path: &str, cookie: &str) -> bool {
     let (mut browser, stream) = duplex(64 << 10);
-    let (server, busy) = (server.clone(), Busy::default());
+    let (server, busy) = (server.clone(), BusyFlag::default());
     let flag = busy.clone();
     tokio::spawn(async move { server.serve_connection(stream, None, flag).await });
     let request = format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1:1\r\nCookie: {cookie}\r\n\r\n");
@@ -119,7 +119,7 @@ async fn rejects_terminals_over_user_limit() {
     let session = server.0.sessions.open(user);
     let (cookie, key) = (format!("{}={}", server.0.cookie_name, session.cookie), session.page_key);
     let (mut browser, stream) = duplex(64 << 10);
-    tokio::spawn(async move { server.serve_connection(stream, None, Busy::default()).await });
+    tokio::spawn(async move { server.serve_connection(stream, None, BusyFlag::default()).await });
     let request = format!(
         "GET /terminal/x?key={key} HTTP/1.1\r\nHost: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n\
          Cookie: {cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\

@@ -184,14 +184,14 @@ fn problems(cluster: &Cluster) -> Markup {
     });
     let (mut rows, converging): (Vec<_>, Vec<_>) = rows.partition(|(is_blocked, _)| *is_blocked);
     rows.extend(converging);
-    let (first, rest) = rows.split_at(rows.len().min(MAX_PROBLEMS));
+    let (visible, collapsed) = rows.split_at(rows.len().min(MAX_PROBLEMS));
     html! {
         div.problems #problems hidden[rows.is_empty()] {
-            ul { @for (_, row) in first { (row) } }
-            @if !rest.is_empty() {
+            ul { @for (_, row) in visible { (row) } }
+            @if !collapsed.is_empty() {
                 details #more-problems {
-                    summary { (rest.len()) " more" }
-                    ul { @for (_, row) in rest { (row) } }
+                    summary { (collapsed.len()) " more" }
+                    ul { @for (_, row) in collapsed { (row) } }
                 }
             }
         }

@@ -94,7 +94,7 @@ impl<'a> Pending<'a> {
     }
 
     /// Returns the payload size of every segment except the last, in bytes.
-    fn size(&self) -> usize {
+    fn segment_size(&self) -> usize {
         self.first.len() - self.segment.payload
     }
 
@@ -123,7 +123,7 @@ impl<'a> Pending<'a> {
         let total = self.length + size - transport;
         !(self.pushed || self.short || self.payloads.len() == MAX_SEGMENTS)
             && segment.payload == self.segment.payload
-            && size <= self.size()
+            && size <= self.segment_size()
             && total <= max_size
             && sequence(frame, segment) == self.next_sequence
             && bytes_equal::<ETHERNET>(first, frame, 0)
@@ -141,7 +141,7 @@ impl<'a> Pending<'a> {
         self.length += payload.len();
         self.next_sequence = self.next_sequence.wrapping_add(payload.len() as u32);
         self.pushed = flags(frame, segment) & PSH != 0;
-        self.short = payload.len() < self.size();
+        self.short = payload.len() < self.segment_size();
     }
 
     fn emit(self, out: &mut impl FnMut(&Header, &[&[u8]])) {
@@ -178,7 +178,7 @@ impl<'a> Pending<'a> {
             flags: NEEDS_CSUM,
             gso: if v6 { Gso::Tcp6 } else { Gso::Tcp4 },
             hdr_len: payload as u16,
-            gso_size: self.size() as u16,
+            gso_size: self.segment_size() as u16,
             csum_start: transport as u16,
             csum_offset: CHECKSUM_OFFSET as u16,
         };
@@ -197,7 +197,8 @@ fn is_mergeable(
     segment: &Segment,
     partial_checksum: Option<PartialChecksum>,
 ) -> bool {
-    let plain = flags(frame, segment) & !PSH == ACK && read_u16(frame, segment.transport + 18) == 0;
+    let has_plain_flags =
+        flags(frame, segment) & !PSH == ACK && read_u16(frame, segment.transport + 18) == 0;
     let Some((source, target)) = addresses(frame) else { return false };
     let tcp = &frame[segment.transport..segment.end];
     let is_ip_valid =
@@ -209,7 +210,7 @@ fn is_mergeable(
         }
         None => Sum::pseudo(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid(),
     };
-    plain && segment.end > segment.payload && is_ip_valid && is_checksum_valid()
+    has_plain_flags && segment.end > segment.payload && is_ip_valid && is_checksum_valid()
 }
 
 /// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to a direct comparison.

@@ -48,12 +48,14 @@ pub fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
 pub fn addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match field(frame, 12)? {
         IPV4_TYPE => {
-            let at = |at| field::<4>(frame, at).map(Ipv4Addr::from).map(IpAddr::V4);
-            Some((at(ETHERNET + 12)?, at(ETHERNET + 16)?))
+            let address_at =
+                |address_at| field::<4>(frame, address_at).map(Ipv4Addr::from).map(IpAddr::V4);
+            Some((address_at(ETHERNET + 12)?, address_at(ETHERNET + 16)?))
         }
         IPV6_TYPE => {
-            let at = |at| field::<16>(frame, at).map(Ipv6Addr::from).map(IpAddr::V6);
-            Some((at(ETHERNET + 8)?, at(ETHERNET + 24)?))
+            let address_at =
+                |address_at| field::<16>(frame, address_at).map(Ipv6Addr::from).map(IpAddr::V6);
+            Some((address_at(ETHERNET + 8)?, address_at(ETHERNET + 24)?))
         }
         _ => None,
     }

@@ -9,9 +9,9 @@ use crate::frame::virtio_net::{Gso, Header, NEEDS_CSUM};
 use crate::frame::vxlan;
 
 /// TCP flags FIN and PSH, which are set only on the last segment.
-const LAST_ONLY: u8 = 0x01 | 0x08;
+const LAST_ONLY_FLAGS: u8 = 0x01 | 0x08;
 /// TCP flag CWR, which is set only on the first segment.
-const FIRST_ONLY: u8 = 0x80;
+const FIRST_ONLY_FLAGS: u8 = 0x80;
 /// Offset of the checksum in a TCP header.
 const TCP_CHECKSUM: usize = 16;
 /// Offset of the checksum in a UDP header.
@@ -104,8 +104,8 @@ impl Headers {
         let (payload, size) = (transport + transport_header, usize::from(header.gso_size));
         let network_header = if is_v6(frame) { IPV6 } else { 20 };
         let is_short = header.gso != Gso::Udp && transport_header < 20;
-        let misplaced = transport < ETHERNET + network_header || payload > frame.len();
-        if size == 0 || is_short || misplaced {
+        let is_out_of_bounds = transport < ETHERNET + network_header || payload > frame.len();
+        if size == 0 || is_short || is_out_of_bounds {
             return None;
         }
         let count = (frame.len() - payload).div_ceil(size).max(1);
@@ -155,10 +155,10 @@ impl Headers {
         let sequence = first.wrapping_add((index * self.size) as u32);
         put(frame, transport + 4, &sequence.to_be_bytes());
         if index + 1 < self.count {
-            frame[transport + 13] &= !LAST_ONLY;
+            frame[transport + 13] &= !LAST_ONLY_FLAGS;
         }
         if index > 0 {
-            frame[transport + 13] &= !FIRST_ONLY;
+            frame[transport + 13] &= !FIRST_ONLY_FLAGS;
         }
         self.set_checksum(TCP, TCP_CHECKSUM, frame);
     }

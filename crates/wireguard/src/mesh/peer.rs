@@ -90,7 +90,7 @@ impl Peer {
         let ready = self.tunnels.iter().find(|tunnel| tunnel.is_ready());
         protocol::PeerStatus {
             endpoint: self.endpoint().to_string(),
-            keys: ready.map(|tunnel| (tunnel.own, tunnel.peer)),
+            keys: ready.map(|tunnel| (tunnel.local, tunnel.peer)),
             handshake_age: ready
                 .and_then(|tunnel| tunnel.session().handshake_age())
                 .map(|age| age.as_secs()),

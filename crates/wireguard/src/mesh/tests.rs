@@ -13,8 +13,8 @@ fn mesh(old: &Mesh, node: u8, local_keys: &[u8], peer_keys: &[u8]) -> Mesh {
     let key = |n: &u8| PrivateKey::new([*n; 32]);
     let pairs =
         local_keys.iter().flat_map(|local| peer_keys.iter().map(move |remote| (local, remote)));
-    let pair = |(own, peer): (&u8, &u8)| {
-        let (local, peer) = (key(own).public(), key(peer).public());
+    let pair = |(local, peer): (&u8, &u8)| {
+        let (local, peer) = (key(local).public(), key(peer).public());
         protocol::KeyPair { local, peer, shared_key: SharedKey::derive(&[7; 32], &local, &peer) }
     };
     let other = 3 - node;
@@ -97,8 +97,8 @@ fn exchange(a: &Mesh, b: &Mesh, first: Vec<u8>) -> Vec<String> {
 fn first_packet_is_queued_until_handshake_completes() {
     let a = mesh(&Mesh::default(), 1, &[1], &[2]);
     let b = mesh(&Mesh::default(), 2, &[2], &[1]);
-    let hello = send(&a, "first").unwrap();
-    assert_eq!(exchange(&a, &b, hello), ["first"]);
+    let initiation = send(&a, "first").unwrap();
+    assert_eq!(exchange(&a, &b, initiation), ["first"]);
     let second = send(&a, "second").unwrap();
     assert_eq!(receive(&b, 1, &second).0, ["second"]);
     assert!(receive(&b, 1, &second).0.is_empty(), "replayed datagram should be dropped");
@@ -110,8 +110,8 @@ fn first_packet_is_queued_until_handshake_completes() {
 fn rejects_unknown_peer_and_wrong_secret() {
     let b = mesh(&Mesh::default(), 2, &[2], &[1]);
     let unknown_peer = mesh(&Mesh::default(), 1, &[9], &[2]);
-    let hello = send(&unknown_peer, "let me in").unwrap();
-    assert!(matches!(b.incoming(&hello, socket(1)), Incoming::Unknown));
+    let initiation = send(&unknown_peer, "let me in").unwrap();
+    assert!(matches!(b.incoming(&initiation, socket(1)), Incoming::Unknown));
     assert!(matches!(b.incoming(b"plain text", socket(1)), Incoming::Unknown));
     // The keys are valid, but the cluster secret differs.
     let key = |n: u8| PrivateKey::new([n; 32]).public();
@@ -132,8 +132,8 @@ fn rejects_unknown_peer_and_wrong_secret() {
         }],
     };
     let wrong_secret = Mesh::default().reconfigured(&desired, || 5);
-    let hello = send(&wrong_secret, "me too").unwrap();
-    assert!(exchange(&wrong_secret, &b, hello).is_empty());
+    let initiation = send(&wrong_secret, "me too").unwrap();
+    assert!(exchange(&wrong_secret, &b, initiation).is_empty());
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn staggered_key_rotation_loses_no_packets() {
         peer.tunnels[0].session().start_handshake(&mut [0; 2000]).map(<[u8]>::to_vec).unwrap()
     };
     exchange(&a, &b, initiate(&a));
-    let best = |mesh: &Mesh| mesh.peers().next().unwrap().best_tunnel().unwrap().own;
+    let best = |mesh: &Mesh| mesh.peers().next().unwrap().best_tunnel().unwrap().local;
     assert_eq!(best(&a), PrivateKey::new([11; 32]).public());
     assert_eq!(exchange(&a, &b, send(&a, "2").unwrap()), ["2"]);
     // The old pair is dropped.
@@ -165,8 +165,8 @@ fn roamed_endpoint_survives_reconfiguration() {
     let a = mesh(&Mesh::default(), 1, &[1], &[2]);
     let roamed: SocketAddr = "198.51.100.7:4000".parse().unwrap();
     a.peers().next().unwrap().set_endpoint(roamed);
-    let same = mesh(&a, 1, &[11, 1], &[2]);
-    assert_eq!(same.peers().next().unwrap().endpoint(), roamed);
+    let reconfigured = mesh(&a, 1, &[11, 1], &[2]);
+    assert_eq!(reconfigured.peers().next().unwrap().endpoint(), roamed);
     assert_eq!(Mesh::default().reconfigured(&empty_config(2), || 1).peers().count(), 0);
 }
 

@@ -20,7 +20,7 @@ pub const OVERHEAD: usize = 32 + 148;
 /// A WireGuard tunnel for one key pair.
 pub struct Tunnel {
     pub index: u32,
-    pub own: PublicKey,
+    pub local: PublicKey,
     pub peer: PublicKey,
     shared_key: SharedKey,
     // Locked once per batch of packets. Both directions require exclusive access.
@@ -50,7 +50,7 @@ impl Tunnel {
     pub(super) fn new(key: &LocalKey, pair: &protocol::KeyPair, index: u32) -> Self {
         let tunn = Tunn::new(
             key.secret.clone(),
-            pair.peer.point(),
+            pair.peer.to_x25519(),
             Some(pair.shared_key.bytes()),
             Some(KEEPALIVE_SECS),
             index,
@@ -58,7 +58,7 @@ impl Tunnel {
         );
         Self {
             index,
-            own: pair.local,
+            local: pair.local,
             peer: pair.peer,
             shared_key: pair.shared_key.clone(),
             tunn: Mutex::new(tunn),
@@ -68,7 +68,7 @@ impl Tunnel {
 
     /// Returns whether this tunnel uses `pair`.
     pub(super) fn has_keys(&self, pair: &protocol::KeyPair) -> bool {
-        self.own == pair.local && self.peer == pair.peer && self.shared_key == pair.shared_key
+        self.local == pair.local && self.peer == pair.peer && self.shared_key == pair.shared_key
     }
 
     /// Returns whether the peer has confirmed a session.

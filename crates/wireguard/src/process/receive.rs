@@ -39,10 +39,10 @@ impl<'a> Receiver<'a> {
     }
 
     /// Receives up to `calls` batches, stopping early after a large one.
-    pub fn serve(&mut self, calls: usize) {
+    pub fn receive_batches(&mut self, max_batches: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);
-        for _ in 0..calls {
+        for _ in 0..max_batches {
             match udp::receive(self.socket, &mut buffer) {
                 Ok(Some(received)) => {
                     self.handle_batch(&buffer[..received.length], received.size, received.from);

@@ -53,7 +53,7 @@ impl Tap {
     }
 
     /// Forwards up to `count` outgoing frames, stopping early after a large one. Returns `false` if the device was deleted.
-    pub fn serve(&self, process: &Process, sender: &mut Sender, count: usize) -> bool {
+    pub fn forward_frames(&self, process: &Process, sender: &mut Sender, count: usize) -> bool {
         let mut buffer = std::mem::take(&mut sender.buffer);
         buffer.resize(HEADROOM + MAX_SUPERFRAME_SIZE, 0);
         let mut exists = true;

@@ -97,12 +97,12 @@ fn run(process: &Arc<Process>, index: usize) {
         for event in &events[..ready] {
             if event.data() == SOCKET_TOKEN {
                 let Some(socket) = process.socket() else { continue };
-                Receiver::new(process, &socket, &mut buffers).serve(PACKETS_PER_TURN);
+                Receiver::new(process, &socket, &mut buffers).receive_batches(PACKETS_PER_TURN);
                 continue;
             }
             let Ok(vni) = u32::try_from(event.data()) else { continue };
             let Some(tap) = process.tap(vni) else { continue };
-            if !tap.serve(process, &mut sender, PACKETS_PER_TURN) {
+            if !tap.forward_frames(process, &mut sender, PACKETS_PER_TURN) {
                 process.remove_deleted_tap(&tap);
             }
         }

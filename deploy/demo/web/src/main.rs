@@ -88,7 +88,7 @@ async fn serve() -> io::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     println!("task {} on node {} listening on port {PORT}", settings.task, settings.node);
-    let drain = GracefulShutdown::new();
+    let shutdown = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -103,7 +103,7 @@ async fn serve() -> io::Result<()> {
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service);
-        let connection = drain.watch(connection);
+        let connection = shutdown.watch(connection);
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 eprintln!("connection error: {error}");
@@ -111,7 +111,7 @@ async fn serve() -> io::Result<()> {
         });
     }
     println!("task {} shutting down", settings.task);
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain.shutdown()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, shutdown.shutdown()).await;
     Ok(())
 }
 

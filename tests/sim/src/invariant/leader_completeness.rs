@@ -13,7 +13,7 @@ pub struct LeaderCompleteness {
 }
 
 impl Invariant for LeaderCompleteness {
-    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let term = obs.status.core_term;
         if obs.status.is_leader && self.checked.insert(term) {
             self.check(obs, term)?;

@@ -6,19 +6,19 @@ use super::{Invariant, Observation};
 pub struct MonotonicProgress;
 
 impl Invariant for MonotonicProgress {
-    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let (before, now) = (&obs.before.status, obs.status);
+    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        let (before, current) = (&obs.before.status, obs.status);
         let name = obs.host + 1;
-        if now.committed < before.committed {
+        if current.committed < before.committed {
             return Err(format!(
                 "monotonic commit: n{name} regressed from {:?} to {:?}",
-                before.committed, now.committed
+                before.committed, current.committed
             ));
         }
-        if now.applied < before.applied {
+        if current.applied < before.applied {
             return Err(format!(
                 "monotonic apply: n{name} regressed from {:?} to {:?}",
-                before.applied, now.applied
+                before.applied, current.applied
             ));
         }
         if obs.view.version() < obs.before.version {

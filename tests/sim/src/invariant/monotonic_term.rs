@@ -11,7 +11,7 @@ pub struct MonotonicTerm {
 }
 
 impl Invariant for MonotonicTerm {
-    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let vote = (obs.status.term, obs.status.voted_for, obs.status.vote_committed);
         let before = self.votes.insert(obs.host, vote).unwrap_or_default();
         let name = obs.host + 1;
@@ -22,8 +22,8 @@ impl Invariant for MonotonicTerm {
             ));
         }
         // Following a leader elected by other replicas is not a second vote.
-        let follows = vote.2 && !before.2;
-        if vote.0 == before.0 && before.1 != 0 && vote.1 != before.1 && !follows {
+        let is_following = vote.2 && !before.2;
+        if vote.0 == before.0 && before.1 != 0 && vote.1 != before.1 && !is_following {
             return Err(format!(
                 "monotonic term: n{name} voted for {} and for {} in term {}",
                 before.1, vote.1, vote.0

@@ -15,7 +15,7 @@ impl StoreInvariant for NodeCapacity {
         for node in view.all::<Node>() {
             let is_active =
                 |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
-            let active: Vec<&Task> = view.tasks_of_node(&node.id).filter(is_active).collect();
+            let active: Vec<&Task> = view.tasks_by_node(&node.id).filter(is_active).collect();
             let tasks: Vec<&Task> =
                 active.iter().copied().filter(|task| !awaits_predecessor(task, &active)).collect();
             let total = node.description.as_ref().and_then(|d| d.resources.as_ref());

@@ -23,7 +23,7 @@ pub struct OneTaskPerSlot {
 impl StoreInvariant for OneTaskPerSlot {
     fn check(&mut self, view: &View) -> Result<(), String> {
         let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
-        for task in view.tasks_desired(TaskState::Running).filter(|t| !t.is_terminal()) {
+        for task in view.tasks_by_desired_state(TaskState::Running).filter(|t| !t.is_terminal()) {
             let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
             slots.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
         }
@@ -31,8 +31,8 @@ impl StoreInvariant for OneTaskPerSlot {
         slots.retain(|_, tasks| tasks.len() > 1);
         slots.retain(|(service_id, ..), tasks| {
             let leaves = tasks.iter().any(|task| is_leaving(view, task));
-            let second = leaves || view.get::<Service>(service_id).is_none_or(starts_first);
-            tasks.len() > 1 + usize::from(second)
+            let allows_second = leaves || view.get::<Service>(service_id).is_none_or(starts_first);
+            tasks.len() > 1 + usize::from(allows_second)
         });
         self.overfull.retain(|slot, _| slots.contains_key(slot));
         for (slot, tasks) in slots {

@@ -33,10 +33,11 @@ impl StoreInvariant for PlacementFilters {
                 ));
             }
             // If the node changed after the assignment, its state at that time is unknown.
-            let before = node.version() < task.version() && task.state() == TaskState::Assigned;
+            let is_node_unchanged =
+                node.version() < task.version() && task.state() == TaskState::Assigned;
             let is_active =
                 node.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Active);
-            if before && !(is_active && node.is_ready()) {
+            if is_node_unchanged && !(is_active && node.is_ready()) {
                 return Err(format!(
                     "placement filters: {} was assigned to unavailable node {}",
                     task.id, node.id

@@ -17,8 +17,10 @@ pub struct RestartNeedsCause {
 
 impl StoreInvariant for RestartNeedsCause {
     fn check(&mut self, view: &View) -> Result<(), String> {
-        let runs = |task: &Task| task.state() == TaskState::Running;
-        for task in self.steady.iter().filter_map(|id| view.get::<Task>(id)).filter(|t| runs(t)) {
+        let is_running = |task: &Task| task.state() == TaskState::Running;
+        for task in
+            self.steady.iter().filter_map(|id| view.get::<Task>(id)).filter(|t| is_running(t))
+        {
             if task.desired_state() >= TaskState::Shutdown && !self.has_cause(view, task) {
                 return Err(format!(
                     "restart needs cause: running task {} was shut down without a cause",
@@ -27,13 +29,13 @@ impl StoreInvariant for RestartNeedsCause {
             }
         }
         let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
-        for task in view.tasks_desired(TaskState::Running).filter(|t| !t.is_terminal()) {
+        for task in view.tasks_by_desired_state(TaskState::Running).filter(|t| !t.is_terminal()) {
             let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
             slots.entry((&task.service_id, task.slot, node)).or_default().push(task);
         }
         // In a slot with two tasks, one is expected to stop.
-        let alone = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
-        self.steady = alone.filter(|t| runs(t)).map(|t| t.id.clone()).collect();
+        let sole_tasks = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
+        self.steady = sole_tasks.filter(|t| is_running(t)).map(|t| t.id.clone()).collect();
         self.version = view.version();
         Ok(())
     }

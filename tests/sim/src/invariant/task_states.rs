@@ -16,7 +16,7 @@ pub struct TaskStates {
 }
 
 impl Invariant for TaskStates {
-    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() {
             return Ok(());
         }
@@ -25,12 +25,12 @@ impl Invariant for TaskStates {
             (*generation, *tasks) = (obs.before.generation, BTreeMap::new());
         }
         for task in obs.view.all::<Task>() {
-            let now = (task.state() as i32, task.desired_state, task.node_id.clone());
-            let before = tasks.insert(task.id.clone(), now.clone()).unwrap_or_default();
-            let moved = !before.2.is_empty() && before.2 != now.2;
-            if now.0 < before.0 || now.1 < before.1 || moved {
+            let current = (task.state() as i32, task.desired_state, task.node_id.clone());
+            let before = tasks.insert(task.id.clone(), current.clone()).unwrap_or_default();
+            let moved = !before.2.is_empty() && before.2 != current.2;
+            if current.0 < before.0 || current.1 < before.1 || moved {
                 return Err(format!(
-                    "task states: {} changed from {before:?} to {now:?} on n{}",
+                    "task states: {} changed from {before:?} to {current:?} on n{}",
                     task.id,
                     obs.host + 1
                 ));

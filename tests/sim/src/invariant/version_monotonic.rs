@@ -14,7 +14,7 @@ pub struct VersionMonotonic {
 }
 
 impl Invariant for VersionMonotonic {
-    fn observe(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() {
             return Ok(());
         }

@@ -41,11 +41,11 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     clients.close();
     clients.wait().await;
     let converged = wait_converged(&world).await?;
-    let mut last = Client::new(&world, &recorder, CLIENTS + 2);
+    let mut reader = Client::new(&world, &recorder, CLIENTS + 2);
     for register in 0..REGISTERS {
         // The client may try non-member hosts before it finds the leader.
         let start = Instant::now();
-        while last.read(register).await.is_none() {
+        while reader.read(register).await.is_none() {
             if start.elapsed() > PROGRESS_TIMEOUT {
                 return Err("progress: failed to read a register after healing".to_owned());
             }

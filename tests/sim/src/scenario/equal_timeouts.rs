@@ -27,7 +27,7 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     // Latency is high enough that candidates do not receive each other's vote requests in time.
     world.conditions().latency_ms = (30, 40);
     let mut slowest = Duration::ZERO;
-    let mut terms = 0;
+    let mut split_votes = 0;
     for _ in 0..CRASHES {
         client.wait_for_write(WRITE_TIMEOUT).await?;
         let (leader, instance) = world.leader().ok_or("no leader")?;
@@ -37,10 +37,10 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
         let (_, instance) = world.leader().ok_or("no leader")?;
         let after = instance.replica.status().map_or(0, |status| status.core_term);
         // A successful election uses one term. Additional terms were split votes.
-        terms += after.saturating_sub(before + 1);
+        split_votes += after.saturating_sub(before + 1);
         world.start(leader).await;
     }
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
-    Ok(format!("{CRASHES} elections, {terms} split votes, longest failover {slowest:?}"))
+    Ok(format!("{CRASHES} elections, {split_votes} split votes, longest failover {slowest:?}"))
 }

@@ -141,7 +141,7 @@ fn check_services(view: &View) -> Result<usize, String> {
     for service in view.all::<Service>() {
         let expected = replicas(service);
         let should_run = |task: &&Task| task.desired_state() == TaskState::Running;
-        let tasks: Vec<&Task> = view.tasks_of_service(&service.id).filter(should_run).collect();
+        let tasks: Vec<&Task> = view.tasks_by_service(&service.id).filter(should_run).collect();
         let running = tasks.iter().filter(|task| task.state() == TaskState::Running).count();
         let slots: BTreeSet<u64> = tasks.iter().map(|task| task.slot).collect();
         let is_converged = tasks.len() as u64 == expected && running == tasks.len();
@@ -154,10 +154,10 @@ fn check_services(view: &View) -> Result<usize, String> {
         }
         count += running;
     }
-    let orphan = |task: &&Task| {
+    let is_orphan = |task: &&Task| {
         view.get::<Service>(&task.service_id).is_none() && task.state() <= TaskState::Running
     };
-    match view.all::<Task>().find(orphan) {
+    match view.all::<Task>().find(is_orphan) {
         Some(task) => Err(format!("task {} of a removed service is still running", task.id)),
         None => Ok(count),
     }

@@ -57,13 +57,13 @@ pub async fn count_leader_losses(world: &World, duration: Duration) -> u32 {
     let end = Instant::now() + duration;
     let (mut leader, mut losses) = (None, 0);
     while Instant::now() < end && !world.aborted.is_cancelled() {
-        let now = world.running_hosts().into_iter().find(|host| {
+        let current = world.running_hosts().into_iter().find(|host| {
             world
                 .instance(*host)
                 .is_some_and(|instance| instance.replica.leadership().borrow().is_leader)
         });
-        losses += u32::from(leader.is_some() && now != leader);
-        leader = now;
+        losses += u32::from(leader.is_some() && current != leader);
+        leader = current;
         sleep(Duration::from_millis(20)).await;
     }
     losses

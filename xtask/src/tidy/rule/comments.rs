@@ -13,10 +13,10 @@ pub fn check(source: &Source) -> Vec<Violation> {
         violations.push(Violation { path, line, rule: "comments", message });
     };
     let lines: Vec<&str> = source.text.lines().map(str::trim).collect();
-    let mut above = "";
+    let mut previous = "";
     for (index, line) in lines.iter().enumerate() {
-        let is_first_line = !above.starts_with("///");
-        above = line;
+        let is_first_line = !previous.starts_with("///");
+        previous = line;
         let Some(text) = line.strip_prefix("///").filter(|_| is_first_line) else { continue };
         let next = lines.get(index + 1).copied().unwrap_or_default();
         if text.trim().starts_with(char::is_lowercase) {

@@ -17,9 +17,9 @@ type Module<'a> = Vec<&'a str>;
 type Imports<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, String>>;
 
 pub fn check(sources: &[Source]) -> Vec<Violation> {
-    let real = sources.iter().filter(|source| is_production(source));
+    let production = sources.iter().filter(|source| is_production(source));
     let modules: BTreeMap<Module<'_>, &Source> =
-        real.filter_map(|source| Some((module(&source.path)?, source))).collect();
+        production.filter_map(|source| Some((module(&source.path)?, source))).collect();
     let imports = imports(&modules);
     let mut violations = Vec::new();
     for (module, source) in &modules {
@@ -39,15 +39,15 @@ pub fn check(sources: &[Source]) -> Vec<Violation> {
 }
 
 fn is_production(source: &Source) -> bool {
-    let inside = source.path.strip_prefix(SIMULATOR);
-    inside.map_or(!source.is_test, |module| !module.contains("tests"))
+    let relative = source.path.strip_prefix(SIMULATOR);
+    relative.map_or(!source.is_test, |module| !module.contains("tests"))
 }
 
 /// Returns the module path of a file, or `None` if it is not part of a crate's library or main binary.
 fn module(path: &str) -> Option<Module<'_>> {
-    let (dir, inside) = path.split_once("/src/")?;
+    let (dir, relative) = path.split_once("/src/")?;
     let mut module = vec![dir];
-    module.extend(inside.strip_suffix(".rs")?.split('/'));
+    module.extend(relative.strip_suffix(".rs")?.split('/'));
     if matches!(module[1..], ["lib" | "main"]) {
         module.pop();
     }

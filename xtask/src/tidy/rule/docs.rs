@@ -45,7 +45,7 @@ fn unknown_commands(file: &TextFile, commands: &Commands<'_>) -> Vec<Violation> 
             in_block = !in_block;
         }
         let Some(args) = in_block.then(|| command_words(line)).flatten() else { continue };
-        if !commands.has(&args) {
+        if !commands.contains(&args) {
             violations.push(Violation {
                 path: file.path.clone(),
                 line: index + 1,
@@ -61,8 +61,8 @@ fn unknown_commands(file: &TextFile, commands: &Commands<'_>) -> Vec<Violation> 
 fn command_words(line: &str) -> Option<Vec<String>> {
     let line = line.strip_prefix("$ ").unwrap_or(line);
     let rest = line.split_once("swarmctl ").filter(|(before, _)| is_start(before))?.1;
-    let plain = |arg: &&str| arg.chars().all(|c| c.is_ascii_lowercase() || c == '-');
-    let args = rest.split_whitespace().take_while(|w| !w.starts_with('-')).take_while(plain);
+    let is_word = |arg: &&str| arg.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+    let args = rest.split_whitespace().take_while(|w| !w.starts_with('-')).take_while(is_word);
     Some(args.take(2).map(str::to_owned).collect())
 }
 
@@ -81,7 +81,7 @@ struct Commands<'a> {
 impl Commands<'_> {
     /// Returns whether a command exists. For example, `node ls` is `Ls(…)` in `node.rs`, `init` is `Init(…)` in
     /// `cluster.rs`, and `login` is `Login(LoginFlags)` in `cli.rs`.
-    fn has(&self, args: &[String]) -> bool {
+    fn contains(&self, args: &[String]) -> bool {
         match args {
             [] => true,
             [first, ..] if BUILTIN_COMMANDS.contains(&first.as_str()) => true,

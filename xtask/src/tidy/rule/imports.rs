@@ -129,10 +129,10 @@ const ALL: &[&str] = &[
 ];
 
 pub fn check(packages: &[Package]) -> Vec<Violation> {
-    packages.iter().flat_map(|package| check_one(package, packages)).collect()
+    packages.iter().flat_map(|package| check_package(package, packages)).collect()
 }
 
-fn check_one(package: &Package, packages: &[Package]) -> Vec<Violation> {
+fn check_package(package: &Package, packages: &[Package]) -> Vec<Violation> {
     let name = package.name.as_str();
     let report = |message| Violation { path: manifest(package), line: 0, rule: "imports", message };
     let Some((_, allowed)) = TABLE.iter().find(|(entry, _)| *entry == name) else {

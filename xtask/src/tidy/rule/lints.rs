@@ -4,7 +4,7 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 pub fn check(source: &Source) -> Vec<Violation> {
-    let bare = source.outline.lints.iter().filter(|lint| !lint.has_reason);
+    let unexplained = source.outline.lints.iter().filter(|lint| !lint.has_reason);
     let report = |lint: &crate::tidy::source::LintAttribute| Violation {
         path: source.path.clone(),
         line: lint.lines.first,
@@ -14,7 +14,7 @@ pub fn check(source: &Source) -> Vec<Violation> {
             lint.lints.trim_end_matches(',')
         ),
     };
-    bare.map(report).collect()
+    unexplained.map(report).collect()
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub fn find(tokens: &[Token]) -> Vec<Reference> {
     while pos < tokens.len() {
         let is_start =
             matches!(tokens[pos].text.as_str(), "crate" | "super") && has_separator(tokens, pos);
-        pos = if is_start { read(tokens, pos, &[], &mut references) } else { pos + 1 };
+        pos = if is_start { parse_path(tokens, pos, &[], &mut references) } else { pos + 1 };
     }
     references
 }
@@ -28,24 +28,29 @@ fn has_separator(tokens: &[Token], pos: usize) -> bool {
 }
 
 /// Parses the rest of a path after `prefix`, either segments or a braced list. Returns the position after it.
-fn read(tokens: &[Token], pos: usize, prefix: &[String], references: &mut Vec<Reference>) -> usize {
+fn parse_path(
+    tokens: &[Token],
+    pos: usize,
+    prefix: &[String],
+    references: &mut Vec<Reference>,
+) -> usize {
     let Some(token) = tokens.get(pos) else { return pos };
     if token.text == "{" {
-        return read_list(tokens, pos + 1, prefix, references);
+        return parse_list(tokens, pos + 1, prefix, references);
     }
     let mut segments = prefix.to_vec();
     // A glob or generic arguments terminate the path.
     if token.text.starts_with(|c: char| c.is_alphabetic() || c == '_') {
         segments.push(token.text.clone());
         if has_separator(tokens, pos) {
-            return read(tokens, pos + 3, &segments, references);
+            return parse_path(tokens, pos + 3, &segments, references);
         }
     }
     references.push(Reference { segments, line: token.line });
     pos + 1
 }
 
-fn read_list(
+fn parse_list(
     tokens: &[Token],
     mut pos: usize,
     prefix: &[String],
@@ -57,7 +62,7 @@ fn read_list(
             "," => pos + 1,
             // Skip the alias.
             "as" => pos + 2,
-            _ => read(tokens, pos, prefix, references),
+            _ => parse_path(tokens, pos, prefix, references),
         };
     }
     pos

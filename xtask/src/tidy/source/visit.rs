@@ -42,7 +42,7 @@ impl Visitor {
         self.enclosing.pop();
     }
 
-    fn in_loop(&mut self, visit_children: impl FnOnce(&mut Self)) {
+    fn with_loop(&mut self, visit_children: impl FnOnce(&mut Self)) {
         self.loops += 1;
         visit_children(self);
         self.loops -= 1;
@@ -116,15 +116,15 @@ impl<'ast> Visit<'ast> for Visitor {
     }
 
     fn visit_expr_loop(&mut self, node: &'ast syn::ExprLoop) {
-        self.in_loop(|visitor| visit::visit_expr_loop(visitor, node));
+        self.with_loop(|visitor| visit::visit_expr_loop(visitor, node));
     }
 
     fn visit_expr_while(&mut self, node: &'ast syn::ExprWhile) {
-        self.in_loop(|visitor| visit::visit_expr_while(visitor, node));
+        self.with_loop(|visitor| visit::visit_expr_while(visitor, node));
     }
 
     fn visit_expr_for_loop(&mut self, node: &'ast syn::ExprForLoop) {
-        self.in_loop(|visitor| visit::visit_expr_for_loop(visitor, node));
+        self.with_loop(|visitor| visit::visit_expr_for_loop(visitor, node));
     }
 
     fn visit_expr_call(&mut self, call: &'ast syn::ExprCall) {
@@ -149,7 +149,7 @@ impl<'ast> Visit<'ast> for Visitor {
                     self.outline.paused.push(lines);
                 }
             }
-            Some("cfg") if is_for_tests(attribute) => self.outline.tests.push(lines),
+            Some("cfg") if is_cfg_test(attribute) => self.outline.tests.push(lines),
             Some("ignore") => self.outline.ignored.push(line),
             Some("allow" | "expect") => self.outline.lints.push(lint(attribute, lines)),
             Some("error") => self.outline.errors.extend(error_text(attribute)),
@@ -169,7 +169,7 @@ fn attribute_args(attribute: &Attribute) -> String {
 }
 
 /// Matches `cfg(test)` and `cfg(all(test, …))`, but not `cfg(not(test))`.
-fn is_for_tests(attribute: &Attribute) -> bool {
+fn is_cfg_test(attribute: &Attribute) -> bool {
     let list = attribute_args(attribute);
     list == "test" || list.starts_with("all(") && list.contains("test") && !list.contains("not(")
 }

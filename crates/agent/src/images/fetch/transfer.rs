@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use swarm_api::peer_client::PeerClient;
 use swarm_api::{BlobChunk, FetchBlobRequest, FindImageRequest};
-use swarm_engine::image::{Image, ImageStore, MAX_JSON, PullProgress, PullStep};
+use swarm_engine::image::{Image, ImageStore, MAX_JSON_SIZE, PullProgress, PullStep};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
@@ -99,7 +99,7 @@ impl Transfer<'_> {
         };
         let chunks = stream.inspect_ok(count).map_ok(|chunk| -> Bytes { chunk.data });
         let chunks = self.throughput.enforce(chunks.map_err(io::Error::other));
-        let mut stored = pin!(self.images.put_blob(digest, bounded(chunks, size)));
+        let mut stored = pin!(self.images.put_blob(digest, limit_size(chunks, size)));
         let total = size.unwrap_or(0);
         loop {
             if let Ok(stored) = timeout(REPORT_INTERVAL, stored.as_mut()).await {
@@ -114,14 +114,14 @@ impl Transfer<'_> {
 
 /// Truncates a blob that is larger than declared. The digest is verified only at the end, so any worker could otherwise block a
 /// fetch for hours and fill the disk.
-fn bounded(
+fn limit_size(
     chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
     size: Option<u64>,
 ) -> impl AsyncRead + Unpin {
     let limit = match size {
         // Some manifests declare no sizes.
         Some(0) => u64::MAX,
-        size => size.unwrap_or(0).max(MAX_JSON),
+        size => size.unwrap_or(0).max(MAX_JSON_SIZE),
     };
     StreamReader::new(chunks).take(limit)
 }
@@ -133,9 +133,11 @@ mod tests {
     #[tokio::test]
     async fn truncates_oversized_blob_to_declared_size() {
         static CHUNK: [u8; 1 << 16] = [0; 1 << 16];
-        for (size, expected) in [(None, MAX_JSON), (Some(MAX_JSON + 1), MAX_JSON + 1)] {
+        for (size, expected) in
+            [(None, MAX_JSON_SIZE), (Some(MAX_JSON_SIZE + 1), MAX_JSON_SIZE + 1)]
+        {
             let chunks = (0..1024).map(|_| Ok(Bytes::from_static(&CHUNK)));
-            let mut blob = bounded(futures::stream::iter(chunks), size);
+            let mut blob = limit_size(futures::stream::iter(chunks), size);
             let received = tokio::io::copy(&mut blob, &mut tokio::io::sink()).await.unwrap();
             assert_eq!(received, expected);
         }

@@ -59,7 +59,7 @@ enum Key {
     /// IP address, for reverse lookups.
     Reverse(IpAddr),
     /// Name of an SRV record.
-    Server(String),
+    Srv(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +68,7 @@ enum Value {
     Exists,
     Address(IpAddr),
     Name(String),
-    Server(SrvRecord),
+    Srv(SrvRecord),
     /// Rank, node ID and address of an attached container. The best claim sorts first.
     Claim(u64, String, IpAddr),
 }
@@ -80,7 +80,7 @@ impl NetworkRecords {
         network: &Arc<NetworkAssignment>,
         local_id: &str,
     ) -> (Self, Zone) {
-        let mut names = Self {
+        let mut records = Self {
             network: network.clone(),
             ipv6: plan::ipv6_subnet(network).ok().flatten(),
             services: HashMap::new(),
@@ -93,8 +93,8 @@ impl NetworkRecords {
             let subnets = subnets.chain([&network.subnet6]);
             subnets.filter_map(|s| s.parse().ok()).for_each(|subnet| zone.insert_subnet(subnet));
         }
-        zone.apply(names.compute_change(set, local_id));
-        (names, zone)
+        zone.apply(records.compute_change(set, local_id));
+        (records, zone)
     }
 
     /// Computes the changes since the previous call.
@@ -107,8 +107,8 @@ impl NetworkRecords {
         if Arc::ptr_eq(&self.network, network) || self.network == *network {
             return ZoneUpdate::Change(self.compute_change(set, local_id));
         }
-        let (names, zone) = Self::new(set, network, local_id);
-        *self = names;
+        let (records, zone) = Self::new(set, network, local_id);
+        *self = records;
         ZoneUpdate::Full(zone)
     }
 
@@ -171,7 +171,7 @@ impl NetworkRecords {
             let addresses = |name: &String| self.addresses(&stack, name);
             let resolved = match &key {
                 Key::Name(name) | Key::Host(name) | Key::Fallback(name) => addresses(name),
-                Key::Attached(_) | Key::Reverse(_) | Key::Server(_) => None,
+                Key::Attached(_) | Key::Reverse(_) | Key::Srv(_) => None,
             };
             let change = changes.entry(stack).or_default();
             match key {
@@ -186,10 +186,10 @@ impl NetworkRecords {
                     });
                     change.reverse.push((address, name));
                 }
-                Key::Server(name) => {
+                Key::Srv(name) => {
                     let servers = values.map(|servers| {
                         let servers = servers.filter_map(|value| match value {
-                            Value::Server(server) => Some(server.clone()),
+                            Value::Srv(server) => Some(server.clone()),
                             _ => None,
                         });
                         servers.collect()
@@ -243,7 +243,7 @@ impl NetworkRecords {
     /// rank by claim age.
     fn attached_records(&self, endpoint: &EndpointAssignment, local_id: &str) -> Records {
         let mut records = ServiceRecords::new();
-        for (container, address) in self.running(endpoint, local_id) {
+        for (container, address) in self.running_backends(endpoint, local_id) {
             self.add_reverse(&mut records, address, &container.task_name);
             let is_local = container.node_id == local_id;
             let rank = if is_local { 0 } else { container.claimed_at };
@@ -271,7 +271,7 @@ impl NetworkRecords {
         let virtual_ip: Option<IpAddr> = endpoint.virtual_ip.parse().ok();
         let make_key: fn(String) -> Key =
             if endpoint.pending_delete { Key::Fallback } else { Key::Name };
-        let running = self.running(endpoint, local_id);
+        let running = self.running_backends(endpoint, local_id);
         let (tasks, stopping): (Vec<_>, Vec<_>) =
             running.partition(|(task, _)| task.ready || task.starting);
         let eligible: Vec<IpAddr> = plan::eligible_backends(tasks.iter().map(|(task, _)| *task))
@@ -316,7 +316,7 @@ impl NetworkRecords {
     }
 
     /// Returns the tasks with running containers. On a bridge network, only local tasks are included.
-    fn running<'e>(
+    fn running_backends<'e>(
         &self,
         endpoint: &'e EndpointAssignment,
         local_id: &str,
@@ -369,8 +369,8 @@ fn add_ports(records: &mut ServiceRecords, endpoint: &EndpointAssignment, name: 
         let protocol = port::protocol_name(declared.protocol());
         let labels = [target.to_string(), label.clone()];
         for label in labels.iter().filter(|label| !label.is_empty()) {
-            let key = Key::Server(normalize_name(&format!("_{label}._{protocol}.{name}")));
-            records.insert((key, Value::Server(SrvRecord { host: normalize_name(host), port })));
+            let key = Key::Srv(normalize_name(&format!("_{label}._{protocol}.{name}")));
+            records.insert((key, Value::Srv(SrvRecord { host: normalize_name(host), port })));
         }
     }
 }

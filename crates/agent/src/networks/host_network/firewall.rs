@@ -12,15 +12,15 @@ pub(crate) enum Traffic {
 
 /// Returns the command that allows `traffic` through `chain`, which has the form `ip filter FORWARD`.
 pub(crate) fn allow_command(chain: &str, traffic: Traffic) -> String {
-    let tables = |tool: &str| match traffic {
+    let iptables_command = |tool: &str| match traffic {
         Traffic::Containers => {
             format!("{tool} -I FORWARD -i su+ -j ACCEPT; {tool} -I FORWARD -o su+ -j ACCEPT")
         }
         Traffic::Nodes(port) => format!("{tool} -I INPUT -p udp --dport {port} -j ACCEPT"),
     };
     match chain.split(' ').collect::<Vec<_>>()[..] {
-        ["ip", "filter", "FORWARD" | "INPUT"] => tables("iptables"),
-        ["iptables-legacy", ..] => tables("iptables-legacy"),
+        ["ip", "filter", "FORWARD" | "INPUT"] => iptables_command("iptables"),
+        ["iptables-legacy", ..] => iptables_command("iptables-legacy"),
         ["inet", "firewalld", _] => {
             let args = match traffic {
                 Traffic::Containers => "--zone=trusted --add-interface=su+".to_owned(),

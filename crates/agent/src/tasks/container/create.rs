@@ -56,14 +56,16 @@ impl ContainerController {
     async fn create(&self, image: &str, private: bool) -> Result<(), CreateError> {
         let (network, users) = self.network(private).await?;
         let set = self.node.assignments.borrow().clone().unwrap_or_default();
-        let context = self.node.node_info.context(&self.task, &self.node.node_id);
-        let host_names = self.node.networks.host_names();
+        let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
+        let host_names = self.node.networks.host_resolv_conf();
         host_names.refresh().await;
         let mut spec =
             spec::container(&self.task, &set, &context, &host_names.current()).map_err(fatal)?;
         image.clone_into(&mut spec.image);
         self.node.docker_sockets.mount(&self.task, &mut spec).map_err(fatal)?;
-        device_volumes::protect(&self.node.engine, &self.task, &mut spec).await.map_err(fatal)?;
+        device_volumes::check_and_label(&self.node.engine, &self.task, &mut spec)
+            .await
+            .map_err(fatal)?;
         let node = &self.node.node_info.data_path_addr;
         spec.hosts = spec::hosts(self.container_spec()?, node).map_err(fatal)?;
         spec.address = self.hostname_address(&network).await;
@@ -79,7 +81,7 @@ impl ContainerController {
         match created.await.map_err(fatal)? {
             Ok(_) => Ok(()),
             // The container was created by a previous daemon.
-            Err(EngineError::AlreadyExists { .. }) if self.find().is_some() => Ok(()),
+            Err(EngineError::AlreadyExists { .. }) if self.find_container().is_some() => Ok(()),
             Err(EngineError::UserNamespace { message, .. }) => {
                 Err(CreateError::UserNamespace(message))
             }
@@ -111,14 +113,14 @@ impl ContainerController {
             "host" => Ok((NetworkMode::Host, None)),
             "none" if !private => Ok((NetworkMode::None, None)),
             _ => {
-                let sandbox = self.sandbox(false, private).await?;
+                let sandbox = self.ensure_sandbox(false, private).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created without one.
-                if sandbox.ids.is_none() && self.task.userns() == Userns::Private {
+                if sandbox.base_uid.is_none() && self.task.userns() == Userns::Private {
                     return Err(CreateError::UserNamespace(
                         "the network namespace belongs to the host user namespace".into(),
                     ));
                 }
-                Ok((NetworkMode::Namespace(sandbox.netns), sandbox.ids))
+                Ok((NetworkMode::Namespace(sandbox.netns), sandbox.base_uid))
             }
         }
     }

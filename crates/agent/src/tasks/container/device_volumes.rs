@@ -20,7 +20,7 @@ const ADMIN_ONLY_LABEL: &str = "swarm.admin-only";
 /// # Errors
 ///
 /// Fails if the task was defined by an operator and mounts a labeled volume.
-pub async fn protect(
+pub async fn check_and_label(
     engine: &Engine,
     task: &Task,
     spec: &mut ContainerSpec,

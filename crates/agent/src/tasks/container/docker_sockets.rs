@@ -32,7 +32,7 @@ impl DockerSockets {
         for mount in &mut spec.mounts {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
             let resolved = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
-            if !self.is_api(source) && !self.is_api(&resolved) {
+            if !self.is_api_socket(source) && !self.is_api_socket(&resolved) {
                 // The `swarmctl` sockets grant full access.
                 if is_limited && resolved != self.dir && resolved.starts_with(&self.dir) {
                     return Err(SpecError::DaemonSocketDenied(source.clone()));
@@ -56,9 +56,9 @@ impl DockerSockets {
         Ok(())
     }
 
-    fn is_api(&self, source: &Path) -> bool {
+    fn is_api_socket(&self, source: &Path) -> bool {
         // `/var/run` is a symlink to `/run` on nodes.
-        let direct = source.strip_prefix("/var/run").map(|rest| Path::new("/run").join(rest));
+        let direct = source.strip_prefix("/var/run").map(|suffix| Path::new("/run").join(suffix));
         docker_socket::PATHS.iter().any(|path| Path::new(path) == source)
             || source == self.host
             || direct.is_ok_and(|direct| direct == self.host)

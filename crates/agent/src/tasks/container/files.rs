@@ -28,12 +28,12 @@ impl<'a> Files<'a> {
         let secrets = self.spec.secrets.iter().map(|s| {
             let data = self.set.secrets.get(&s.secret_id);
             let data = self.data(&s.secret_id, data, &s.secret_name, &values)?;
-            file("secret", &s.secret_name, s.file.as_ref(), data, "/run/secrets")
+            build_file("secret", &s.secret_name, s.file.as_ref(), data, "/run/secrets")
         });
         let configs = self.spec.configs.iter().map(|c| {
             let data = self.set.configs.get(&c.config_id);
             let data = self.data(&c.config_id, data, &c.config_name, &values)?;
-            file("config", &c.config_name, c.file.as_ref(), data, "/")
+            build_file("config", &c.config_name, c.file.as_ref(), data, "/")
         });
         secrets.chain(configs).collect()
     }
@@ -73,7 +73,7 @@ impl<'a> Files<'a> {
     }
 }
 
-fn file(
+fn build_file(
     kind: &'static str,
     name: &str,
     target: Option<&FileTarget>,

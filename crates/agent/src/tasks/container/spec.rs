@@ -31,7 +31,7 @@ pub fn container(
     let task_spec = task.spec.clone().unwrap_or_default();
     let spec = task_spec.container.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
-    let text = |value: &str| (!value.is_empty()).then(|| value.to_owned());
+    let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
     let templates = &Expander::new(context);
     let env = spec.env.iter().map(|entry| templates.env(entry));
     let env =
@@ -60,8 +60,8 @@ pub fn container(
         cmd: spec.args.clone(),
         files: Files { spec: &spec, set, templates, env: &env }.build()?,
         env,
-        workdir: text(&spec.dir),
-        user: text(&spec.user),
+        workdir: non_empty(&spec.dir),
+        user: non_empty(&spec.user),
         groups: spec.groups.clone(),
         hostname,
         resolv_conf: resolv_conf(&spec, &task_spec, host),
@@ -75,7 +75,7 @@ pub fn container(
         init: spec.init.unwrap_or(false),
         tty: spec.tty,
         stdin: spec.open_stdin,
-        stop_signal: text(&spec.stop_signal),
+        stop_signal: non_empty(&spec.stop_signal),
         stop_grace: spec.stop_grace_period.as_ref().map(to_std),
         healthcheck: spec.healthcheck.as_ref().map(healthcheck),
         oom_score_adj: i32::try_from(spec.oom_score_adj).ok().filter(|adj| *adj != 0),

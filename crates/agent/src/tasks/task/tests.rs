@@ -11,7 +11,7 @@ use crate::tasks::store::TaskStore;
 #[derive(Default)]
 struct FakeController {
     connect_calls: Mutex<Vec<Vec<String>>>,
-    progress: Notify,
+    connect_called: Notify,
     exit: Notify,
     node_restarted: bool,
 }
@@ -36,7 +36,7 @@ impl Controller for FakeController {
         let ids: Vec<String> = networks.iter().map(|n| n.network_id.clone()).collect();
         let is_slow = ids.iter().any(|id| id == "slow");
         self.connect_calls.lock().push(ids);
-        self.progress.notify_one();
+        self.connect_called.notify_one();
         if is_slow {
             std::future::pending::<()>().await;
         }
@@ -60,10 +60,10 @@ impl Controller for FakeController {
 }
 
 fn task(networks: &[(&str, bool)]) -> Task {
-    let attachment = |(id, leaving): &(&str, bool)| NetworkAttachment {
+    let attachment = |(id, detaching): &(&str, bool)| NetworkAttachment {
         network_id: (*id).to_owned(),
         dynamic: *id != "own",
-        detaching: *leaving,
+        detaching: *detaching,
         ..NetworkAttachment::default()
     };
     Task {
@@ -103,7 +103,7 @@ async fn new_command_interrupts_pending_attach() {
     wait_for_status(&reports, &["lab"]).await;
     command(&[("own", false), ("lab", false), ("slow", false)]);
     while fake.connect_calls.lock().len() < 2 {
-        fake.progress.notified().await;
+        fake.connect_called.notified().await;
     }
     // The abandoned attachment was never reported but must still be undone.
     command(&[("own", false), ("lab", false), ("slow", true)]);

@@ -8,7 +8,8 @@ const FILE: u32 = 0o644;
 
 fn stat(path: &str, mode: u32, linkname: &str) -> Packet {
     let (path, linkname) = (path.to_owned(), linkname.to_owned());
-    let stat = Stat { path, mode, linkname, size: 4, mod_time: 7 * NANOS + 5, ..Stat::default() };
+    let stat =
+        Stat { path, mode, linkname, size: 4, mod_time: 7 * NANOS_PER_SEC + 5, ..Stat::default() };
     Packet { stat: Some(stat), ..new_packet(PacketType::PacketStat, 0) }
 }
 
@@ -88,7 +89,7 @@ fn previous_symlink_does_not_expose_host_files() {
     fs::create_dir(&second).unwrap();
     fs::write(outside.path().join("secret"), "host").unwrap();
     set_mode(&outside.path().join("secret"), FILE).unwrap();
-    set_mtime(&outside.path().join("secret"), 7 * NANOS + 5).unwrap();
+    set_mtime(&outside.path().join("secret"), 7 * NANOS_PER_SEC + 5).unwrap();
     std::os::unix::fs::symlink(outside.path(), first.join("a")).unwrap();
     let listing = [stat("a", DIR, ""), stat("a/secret", FILE, "")];
     assert_eq!(send(&listing, &second, Tree::new(vec![first])).unwrap(), 1);

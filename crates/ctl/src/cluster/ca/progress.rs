@@ -18,7 +18,7 @@ const DEFAULT_WIDTH: usize = 80;
 #[derive(Debug, PartialEq)]
 pub struct RotationProgress {
     digest: String,
-    nodes: usize,
+    node_count: usize,
     /// Number of nodes with a certificate issued by the new root CA.
     certified: usize,
     /// Number of nodes that trust only the new root CA.
@@ -40,7 +40,7 @@ impl RotationProgress {
         let unavailable = nodes.iter().filter(|n| !n.is_ready());
         let unavailable = unavailable.filter(|n| !(certified(n) && trusting(n)));
         Self {
-            nodes: nodes.len(),
+            node_count: nodes.len(),
             certified: nodes.iter().filter(|n| certified(n)).count(),
             trusting: nodes.iter().filter(|n| trusting(n)).count(),
             finished: root.rotation.is_none(),
@@ -53,7 +53,7 @@ impl RotationProgress {
 
     /// Returns whether the rotation is complete on all nodes.
     pub fn is_done(&self) -> bool {
-        self.finished && self.certified == self.nodes && self.trusting == self.nodes
+        self.finished && self.certified == self.node_count && self.trusting == self.node_count
     }
 
     /// Formats the unavailable nodes that block the rotation, if any.
@@ -68,13 +68,13 @@ impl RotationProgress {
     }
 
     fn lines(&self) -> Vec<String> {
-        let Self { digest, nodes, certified, trusting, .. } = self;
+        let Self { digest, node_count, certified, trusting, .. } = self;
         // Report the second phase only after the first is complete.
         let trusting = if self.finished { *trusting } else { 0 };
         let mut lines = vec![
             format!("desired root digest: {digest}"),
-            format!("  rotated TLS certificates:  {certified}/{nodes} nodes"),
-            format!("  rotated CA certificates:   {trusting}/{nodes} nodes"),
+            format!("  rotated TLS certificates:  {certified}/{node_count} nodes"),
+            format!("  rotated CA certificates:   {trusting}/{node_count} nodes"),
         ];
         lines.extend(self.unavailable().map(|names| format!("  waiting for: {names}")));
         lines

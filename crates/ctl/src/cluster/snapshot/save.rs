@@ -35,10 +35,10 @@ impl SaveFlags {
             bail!("{name} already exists: choose another name or use --force to overwrite it");
         }
         let mut partial = PartialFile::create(&self.file)?;
-        let saved = receive(client, &mut partial).await?;
+        let info = receive(client, &mut partial).await?;
         partial.finish(self.force).with_context(|| format!("failed to write {name}"))?;
-        let position = format!("index {}, term {}", saved.index, saved.term);
-        let size = swarm_api::size::format_decimal(saved.size_bytes);
+        let position = format!("index {}, term {}", info.index, info.term);
+        let size = swarm_api::size::format_decimal(info.size_bytes);
         output::line(format_args!("Saved the cluster state ({position}, {size}) to {name}."))?;
         if self.quiet {
             return Ok(());
@@ -61,14 +61,14 @@ async fn receive(client: &Client, partial: &mut PartialFile) -> Result<SnapshotI
         };
         partial.write(&chunk.data)?;
         bytes += chunk.data.len() as u64;
-        if let Some(saved) = chunk.info {
-            if saved.size_bytes != bytes {
+        if let Some(info) = chunk.info {
+            if info.size_bytes != bytes {
                 bail!(
                     "incomplete snapshot: received {bytes} of {} bytes; try again",
-                    saved.size_bytes
+                    info.size_bytes
                 );
             }
-            return Ok(saved);
+            return Ok(info);
         }
     }
 }

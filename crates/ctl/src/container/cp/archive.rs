@@ -21,8 +21,8 @@ pub struct ChannelWriter(pub mpsc::Sender<Bytes>);
 impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(CHUNK_SIZE)];
-        let sent = self.0.blocking_send(Bytes::copy_from_slice(bytes));
-        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let result = self.0.blocking_send(Bytes::copy_from_slice(bytes));
+        result.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -33,12 +33,12 @@ impl Write for ChannelWriter {
 /// Reader that receives chunks from a channel, blocking while the channel is empty.
 pub struct ChannelReader {
     chunks: mpsc::Receiver<Bytes>,
-    rest: Bytes,
+    pending: Bytes,
 }
 
 impl ChannelReader {
     pub fn new(chunks: mpsc::Receiver<Bytes>) -> Self {
-        Self { chunks, rest: Bytes::new() }
+        Self { chunks, pending: Bytes::new() }
     }
 }
 
@@ -52,14 +52,14 @@ impl Iterator for ChannelReader {
 
 impl Read for ChannelReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
+        while self.pending.is_empty() {
             match self.next() {
-                Some(chunk) => self.rest = chunk,
+                Some(chunk) => self.pending = chunk,
                 None => return Ok(0),
             }
         }
-        let count = self.rest.len().min(buffer.len());
-        self.rest.copy_to_slice(&mut buffer[..count]);
+        let count = self.pending.len().min(buffer.len());
+        self.pending.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 }

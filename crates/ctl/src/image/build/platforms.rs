@@ -36,7 +36,7 @@ pub async fn build(
     };
     let mut images = Vec::new();
     for platform in platforms {
-        let node = node_for(&nodes, platform, &local_id);
+        let node = select_node(&nodes, platform, &local_id);
         if progress != ProgressOutput::Quiet {
             let hostname = node.map_or("this node", Node::hostname);
             output::line(format_args!("Building for {platform} on {hostname}"))?;
@@ -47,8 +47,8 @@ pub async fn build(
             if !copy(&engine, &local_engine, &image, false).await? {
                 bail!("the image for {platform} was removed before it could be fetched");
             }
-            let inspected = local_engine.get(path(&["images", &image, "json"], &[])).await?;
-            check_platform(&serde_json::from_value(inspected)?, platform, node.hostname())?;
+            let inspect = local_engine.get(path(&["images", &image, "json"], &[])).await?;
+            check_platform(&serde_json::from_value(inspect)?, platform, node.hostname())?;
         }
         images.push(ManifestListEntry { image, ..ManifestListEntry::default() });
     }
@@ -85,7 +85,7 @@ fn is_platform(platform: &str, os: &str, arch: &str) -> bool {
 
 /// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the builder receives
 /// the context and secrets and controls the image content.
-fn node_for<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
+fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
     let is_match = |node: &&Node| {
         let reported =
             node.description.as_ref().and_then(|description| description.platform.as_ref());
@@ -129,7 +129,7 @@ mod tests {
             }
         };
         let nodes = [node("a", "x86_64"), node("b", "aarch64"), node("c", "x86_64")];
-        let select = |platform| node_for(&nodes, platform, "c").map(|node| node.id.as_str());
+        let select = |platform| select_node(&nodes, platform, "c").map(|node| node.id.as_str());
         assert_eq!(select("linux/arm64/v8"), Some("b"));
         assert_eq!(
             (select("linux/amd64"), select("linux/riscv64"), select("x")),

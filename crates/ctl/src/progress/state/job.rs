@@ -8,10 +8,10 @@ impl ProgressState {
     /// Returns the progress of the most recent run.
     pub(super) fn job_progress(
         &mut self,
-        observed: &Observation<'_>,
+        observation: &Observation<'_>,
         job_status: &JobStatus,
     ) -> Progress {
-        let slots = by_slot(observed.tasks);
+        let slots = by_slot(observation.tasks);
         let run = job_status.runs.last().cloned().unwrap_or_default();
         let status = match run.state() {
             // The job never ran and its schedule was removed.
@@ -29,11 +29,11 @@ impl ProgressState {
             }
         };
         Progress {
-            overall: (observed.counts.completed, observed.counts.total_completions),
+            overall: (observation.counts.completed, observation.counts.total_completions),
             rolling_back: false,
             is_job: true,
             slots: slots.iter().map(|((n, node), tasks)| slot_status(*n, node, tasks)).collect(),
-            messages: self.new_failures(observed.tasks),
+            messages: self.new_failures(observation.tasks),
             status,
         }
     }

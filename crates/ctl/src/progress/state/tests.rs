@@ -88,8 +88,8 @@ fn converges_after_monitor_period() {
     assert_eq!((progress.overall, progress.status), ((1, 2), Status::InProgress));
     let tasks = [running(1), running(2)];
     let progress = advance(&mut tracker, &service, &tasks, 1);
-    let five = Duration::from_secs(5);
-    assert_eq!(progress.status, Status::Stabilizing { remaining: five, total: five });
+    let period = Duration::from_secs(5);
+    assert_eq!(progress.status, Status::Stabilizing { remaining: period, total: period });
     assert_eq!(advance(&mut tracker, &service, &tasks, 6).status, Status::Done);
 }
 
@@ -158,12 +158,12 @@ fn allows_grace_period_while_manager_monitors() {
 
 #[test]
 fn one_shot_task_result_determines_status() {
-    let once_only = with_restart(service(1), RestartCondition::None, 0);
+    let one_shot = with_restart(service(1), RestartCondition::None, 0);
     let completed = task(1, 1, TaskState::Complete, TaskState::Running);
-    let progress = evaluate(&once_only, std::slice::from_ref(&completed));
+    let progress = evaluate(&one_shot, std::slice::from_ref(&completed));
     assert_eq!(progress.overall, (1, 1));
     assert_eq!(evaluate(&service(1), &[completed]).status, Status::InProgress);
-    let progress = evaluate(&once_only, &[failed(1, 1)]);
+    let progress = evaluate(&one_shot, &[failed(1, 1)]);
     let Status::Failed(reason) = progress.status else { panic!("{progress:?}") };
     assert_eq!(reason, "web.1: failed: task: non-zero exit (1) (restart condition is none)");
 }

@@ -39,7 +39,7 @@ impl NameCache {
     }
 
     fn insert(&mut self, task: Task) {
-        self.width = self.width.max(width(&task));
+        self.width = self.width.max(name_width(&task));
         self.tasks.insert(task.id.clone(), task);
     }
 
@@ -86,12 +86,12 @@ impl NameCache {
             Some(host) if !flags.no_resolve => host.as_str(),
             _ => swarm_api::id::short(&context.node_id),
         };
-        let padding = " ".repeat(self.width.saturating_sub(task.map_or(0, width)));
+        let padding = " ".repeat(self.width.saturating_sub(task.map_or(0, name_width)));
         format!("{name}@{node}{padding}    | ")
     }
 }
 
-fn width(task: &Task) -> usize {
+fn name_width(task: &Task) -> usize {
     task.service_name().chars().count() + task.slot.to_string().len()
 }
 

@@ -58,7 +58,7 @@ pub async fn read(
     let client = if flags.follow { client.with_leader_wait(None) } else { client.clone() };
     let names = NameCache::load(&client, &source.selector).await?;
     let request = SubscribeLogsRequest { selector: Some(source.selector), options: Some(options) };
-    let enabled = |is_terminal: bool| source.colorize && is_terminal;
+    let should_color = |is_terminal: bool| source.colorize && is_terminal;
     LogReader {
         client,
         flags,
@@ -67,8 +67,8 @@ pub async fn read(
         lines: LineBuffer::default(),
         names,
         use_color: [
-            enabled(output::supports_color(&stdout())),
-            enabled(output::supports_color(&stderr())),
+            should_color(output::supports_color(&stdout())),
+            should_color(output::supports_color(&stderr())),
         ],
     }
     .run()

@@ -73,26 +73,26 @@ fn sections(usage: &Value, now: SystemTime) -> [(&'static str, String, Listing);
     let rows = |kind: &str, row: &dyn Fn(&Value) -> Value| -> Vec<Value> {
         usage[kind].as_array().into_iter().flatten().map(row).collect()
     };
-    let images = rows("Images", &|entry| image(entry, now));
+    let images = rows("Images", &|entry| image_usage_row(entry, now));
     let cache_rows = rows("BuildCache", &|entry| build_cache_row(entry, now));
-    let cached = usage["BuildCache"].as_array().into_iter().flatten();
-    let cached = format_decimal(cached.map(|record| number(&record["Size"])).sum());
+    let records = usage["BuildCache"].as_array().into_iter().flatten();
+    let cache_size = format_decimal(records.map(|record| number(&record["Size"])).sum());
     let list = |columns, rows| Listing { columns, rows, key: "ID" };
     [
         ("Images", "Images space usage:".to_owned(), list(IMAGE_COLUMNS, images)),
         (
             "Containers",
             "Containers space usage:".to_owned(),
-            list(CONTAINER_COLUMNS, rows("Containers", &container)),
+            list(CONTAINER_COLUMNS, rows("Containers", &container_usage_row)),
         ),
         (
             "Volumes",
             "Local Volumes space usage:".to_owned(),
-            list(VOLUME_COLUMNS, rows("Volumes", &volume)),
+            list(VOLUME_COLUMNS, rows("Volumes", &volume_usage_row)),
         ),
         (
             "BuildCache",
-            format!("Build cache usage: {cached}"),
+            format!("Build cache usage: {cache_size}"),
             list(BUILD_CACHE_COLUMNS, cache_rows),
         ),
     ]
@@ -104,7 +104,7 @@ fn number(value: &Value) -> u64 {
 }
 
 /// Returns the row for the first tag of an image.
-fn image(image: &Value, now: SystemTime) -> Value {
+fn image_usage_row(image: &Value, now: SystemTime) -> Value {
     let mut row = image_rows(image, "", now, false).into_iter().next().unwrap_or_default();
     let shared = number(&image["SharedSize"]);
     row["SharedSize"] = format_decimal(shared).into();
@@ -113,7 +113,7 @@ fn image(image: &Value, now: SystemTime) -> Value {
     row
 }
 
-fn container(container: &Value) -> Value {
+fn container_usage_row(container: &Value) -> Value {
     let mut row = container_row(container, "", false);
     let mounts = container["Mounts"].as_array().into_iter().flatten();
     row["LocalVolumes"] = mounts.filter(|mount| mount["Type"] == "volume").count().into();
@@ -121,7 +121,7 @@ fn container(container: &Value) -> Value {
     row
 }
 
-fn volume(volume: &Value) -> Value {
+fn volume_usage_row(volume: &Value) -> Value {
     let usage_data = &volume["UsageData"];
     json!({
         "Name": volume["Name"],
@@ -130,17 +130,17 @@ fn volume(volume: &Value) -> Value {
     })
 }
 
-fn build_cache_row(build_cache_row: &Value, now: SystemTime) -> Value {
-    let since = |key: &str| ago(build_cache_row[key].as_str().and_then(parse).as_ref(), now);
+fn build_cache_row(record: &Value, now: SystemTime) -> Value {
+    let since = |key: &str| ago(record[key].as_str().and_then(parse).as_ref(), now);
     json!({
-        "ID": short(build_cache_row["ID"].as_str().unwrap_or_default()),
-        "CacheType": build_cache_row["Type"],
-        "Description": build_cache_row["Description"],
-        "Size": format_decimal(number(&build_cache_row["Size"])),
+        "ID": short(record["ID"].as_str().unwrap_or_default()),
+        "CacheType": record["Type"],
+        "Description": record["Description"],
+        "Size": format_decimal(number(&record["Size"])),
         "CreatedSince": since("CreatedAt"),
         "LastUsedSince": since("LastUsedAt"),
-        "UsageCount": build_cache_row["UsageCount"],
-        "Shared": build_cache_row["Shared"],
+        "UsageCount": record["UsageCount"],
+        "Shared": record["Shared"],
     })
 }
 

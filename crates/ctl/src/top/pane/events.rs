@@ -7,15 +7,18 @@ use swarm_api::time::timestamp;
 use crate::age::ago;
 use crate::top::event::Event;
 use crate::top::state::State;
-use crate::top::table::{Cell, Column, Row, Tone};
+use crate::top::table::{Cell, Column, Highlight, Row};
 
 pub const COLUMNS: &[Column] = &[Column::new("TIME", 26), Column::new("EVENT", 40).growing()];
 
 pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
     let row = |(index, event): (u64, &Event)| {
         let age = ago(Some(&timestamp(event.time)), now).to_lowercase();
-        let age = Cell::new(&age).sort_key(index).tone(Tone::Faint);
-        Row { id: index.to_string(), cells: vec![age, Cell::new(&event.text).tone(event.tone)] }
+        let age = Cell::new(&age).sort_key(index).highlight(Highlight::Muted);
+        Row {
+            id: index.to_string(),
+            cells: vec![age, Cell::new(&event.text).highlight(event.highlight)],
+        }
     };
     (0..).zip(&state.events).map(row).collect()
 }

@@ -9,7 +9,7 @@ use super::percent_cell;
 use crate::node::manager_status;
 use crate::tasks::capitalize;
 use crate::top::state::State;
-use crate::top::table::{Cell, Column, Row, Tone};
+use crate::top::table::{Cell, Column, Highlight, Row};
 
 pub const COLUMNS: &[Column] = &[
     Column::new("HOSTNAME", 20),
@@ -38,10 +38,10 @@ pub fn rows(state: &State) -> Vec<Row> {
 }
 
 fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
-    let tone = if node.is_ready() { Tone::Good } else { Tone::Bad };
-    let availability_tone = match node.availability() {
-        NodeAvailability::Active => Tone::Plain,
-        NodeAvailability::Pause | NodeAvailability::Drain => Tone::Busy,
+    let highlight = if node.is_ready() { Highlight::Success } else { Highlight::Error };
+    let availability_highlight = match node.availability() {
+        NodeAvailability::Active => Highlight::Plain,
+        NodeAvailability::Pause | NodeAvailability::Drain => Highlight::Warning,
     };
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     let [cpu, memory, disk] = usage_cells(node, sample);
@@ -49,8 +49,8 @@ fn row(node: &Node, tasks: u64, sample: Option<&UsageSample>) -> Row {
         Cell::new(node.hostname()),
         Cell::new(&node.id),
         Cell::new(node.status.as_ref().map_or("", |status| &status.addr)),
-        Cell::new(&capitalize(state_name(node.state()))).tone(tone),
-        Cell::new(&capitalize(availability(node.availability()))).tone(availability_tone),
+        Cell::new(&capitalize(state_name(node.state()))).highlight(highlight),
+        Cell::new(&capitalize(availability(node.availability()))).highlight(availability_highlight),
         Cell::new(&manager_status(node)),
         Cell::new(&tasks.to_string()).sort_key(tasks),
         cpu,
@@ -70,7 +70,7 @@ fn usage_cells(node: &Node, sample: Option<&UsageSample>) -> [Cell; 3] {
         |count: Option<i64>| count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
     [
         percent_cell(sample.nano_cpus, capacity(resources.map(|resources| resources.nano_cpus)))
-            .tone(Tone::Plain),
+            .highlight(Highlight::Plain),
         percent_cell(
             sample.memory_bytes,
             capacity(resources.map(|resources| resources.memory_bytes)),

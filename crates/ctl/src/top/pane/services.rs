@@ -12,7 +12,7 @@ use swarm_docker_types::task::state as state_name;
 use super::{cpu_cell, memory_cell};
 use crate::tasks::{reason, waiting_reason, without_digest};
 use crate::top::state::State;
-use crate::top::table::{Cell, Column, Row, Tone};
+use crate::top::table::{Cell, Column, Highlight, Row};
 
 pub const COLUMNS: &[Column] = &[
     Column::new("NAME", 18).growing(),
@@ -72,15 +72,15 @@ pub fn rows(state: &State, now: SystemTime) -> Vec<Row> {
 
 fn row(service: &Service, tasks: TaskSummary, state: &State) -> Row {
     let desired = service.replicas().unwrap_or(tasks.desired);
-    let replicas = match tasks.running.cmp(&desired) {
-        Ordering::Less if tasks.running == 0 => Tone::Bad,
-        Ordering::Equal => Tone::Good,
-        Ordering::Less | Ordering::Greater => Tone::Busy,
+    let replicas_highlight = match tasks.running.cmp(&desired) {
+        Ordering::Less if tasks.running == 0 => Highlight::Error,
+        Ordering::Equal => Highlight::Success,
+        Ordering::Less | Ordering::Greater => Highlight::Warning,
     };
-    let update = match service.is_updating() {
-        _ if service.is_update_paused() => Tone::Bad,
-        true => Tone::Busy,
-        false => Tone::Faint,
+    let update_highlight = match service.is_updating() {
+        _ if service.is_update_paused() => Highlight::Error,
+        true => Highlight::Warning,
+        false => Highlight::Muted,
     };
     let error = tasks.error.filter(|_| tasks.running < desired);
     let (_, error) = error.unwrap_or_default();
@@ -90,11 +90,11 @@ fn row(service: &Service, tasks: TaskSummary, state: &State) -> Row {
     let cells = vec![
         Cell::new(service.spec_name()),
         Cell::new(&mode(service)),
-        Cell::new(&format!("{}/{desired}", tasks.running)).tone(replicas),
-        Cell::new(update_state(service.update_state())).tone(update),
+        Cell::new(&format!("{}/{desired}", tasks.running)).highlight(replicas_highlight),
+        Cell::new(update_state(service.update_state())).highlight(update_highlight),
         cpu_cell(sample),
         memory_cell(sample),
-        Cell::new(&error).tone(Tone::Bad),
+        Cell::new(&error).highlight(Highlight::Error),
         Cell::new(&without_digest(container.map_or("", |container| &container.image))),
         Cell::new(&ports(published)),
     ];

@@ -8,9 +8,9 @@ use swarm_docker_types::task::state as state_name;
 use super::{cpu_cell, memory_cell};
 use crate::age::ago;
 use crate::tasks::{capitalize, waiting_reason, without_digest};
-use crate::top::event::task_tone;
+use crate::top::event::task_highlight;
 use crate::top::state::State;
-use crate::top::table::{Cell, Column, Row, Tone};
+use crate::top::table::{Cell, Column, Highlight, Row};
 
 pub const COLUMNS: &[Column] = &[
     Column::new("NAME", 20).growing(),
@@ -72,10 +72,10 @@ fn row(task: &Task, state: &State, now: SystemTime) -> Row {
         Cell::new(id::short(&task.id)),
         Cell::new(&without_digest(task.container().map_or("", |container| &container.image))),
         Cell::new(node),
-        Cell::new(current.trim_end()).tone(task_tone(task)),
+        Cell::new(current.trim_end()).highlight(task_highlight(task)),
         cpu_cell(sample),
         memory_cell(sample),
-        Cell::new(&waiting_reason(task, now)).tone(Tone::Bad),
+        Cell::new(&waiting_reason(task, now)).highlight(Highlight::Error),
     ];
     Row { id: task.id.clone(), cells }
 }

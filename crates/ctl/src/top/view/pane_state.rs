@@ -26,10 +26,10 @@ impl PaneState {
         let matches =
             |row: &Row| row.cells.iter().any(|cell| cell.text.to_lowercase().contains(&filter));
         rows.retain(|row| filter.is_empty() || matches(row));
-        let descends = columns.get(self.column).is_some_and(|column| column.is_descending);
+        let is_descending = columns.get(self.column).is_some_and(|column| column.is_descending);
         rows.sort_by(|a, b| {
             let order = a.cells[self.column].compare(&b.cells[self.column]);
-            if descends == self.is_reversed { order } else { order.reverse() }
+            if is_descending == self.is_reversed { order } else { order.reverse() }
         });
         rows
     }

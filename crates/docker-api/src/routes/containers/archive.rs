@@ -12,7 +12,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use swarm_api::time::from_nanos;
 use swarm_docker_types::time::rfc3339;
-use swarm_engine::wire::{NO_FILE, READ_ONLY};
+use swarm_engine::wire::{EXIT_NOT_FOUND, EXIT_READ_ONLY};
 use swarm_engine::{FileAction, FileInfo, LogStream, Session, SessionEvent};
 
 use super::find;
@@ -51,11 +51,11 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
     };
     match code {
         0 => Ok(output),
-        NO_FILE => {
+        EXIT_NOT_FOUND => {
             let message = format!("Could not find the file {path} in container {container}");
             Err(Error::not_found(message))
         }
-        READ_ONLY => {
+        EXIT_READ_ONLY => {
             Err(Error::new(StatusCode::FORBIDDEN, String::from_utf8_lossy(&errors).trim_end()))
         }
         _ => Err(Error::invalid(String::from_utf8_lossy(&errors).trim_end())),

@@ -83,12 +83,13 @@ pub async fn attach(
 fn log_frames(
     api: &Api,
     container: &ContainerState,
-    params: &AttachOptions,
+    attach_options: &AttachOptions,
     include_logs: bool,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
-    let (stdout, stderr) = (params.stdout && include_logs, params.stderr && include_logs);
+    let (stdout, stderr) =
+        (attach_options.stdout && include_logs, attach_options.stderr && include_logs);
     let options = LogOptions { stdout, stderr, ..LogOptions::default() };
-    let (lines, framing) = (api.engine().logs(&container.id, options)?, params.framing);
+    let (lines, framing) = (api.engine().logs(&container.id, options)?, attach_options.framing);
     Ok(lines.filter_map(move |line| {
         let frame = line.ok().filter(|_| include_logs).map(|line| {
             let end: &[u8] = if line.partial { b"" } else { b"\n" };

@@ -46,9 +46,11 @@ const ZERO_KEYS: &[&str] = &[
 /// Returns the container's `HostConfig`.
 pub fn host_config(container: &ContainerState) -> Value {
     let spec = container.spec();
-    let doc = NULL_KEYS.iter().fold(ObjectBuilder::default(), |doc, key| doc.set(key, Value::Null));
-    let doc = EMPTY_KEYS.iter().fold(doc, |doc, key| doc.set(key, ""));
-    let doc = ZERO_KEYS.iter().fold(doc, |doc, key| doc.set(key, 0));
+    let builder = NULL_KEYS
+        .iter()
+        .fold(ObjectBuilder::default(), |builder, key| builder.set(key, Value::Null));
+    let builder = EMPTY_KEYS.iter().fold(builder, |builder, key| builder.set(key, ""));
+    let builder = ZERO_KEYS.iter().fold(builder, |builder, key| builder.set(key, 0));
     let log = json!({
         "max-size": spec.log.max_size.to_string(),
         "max-file": spec.log.max_files.to_string(),
@@ -56,7 +58,7 @@ pub fn host_config(container: &ContainerState) -> Value {
     let hosts: Vec<String> =
         spec.hosts.iter().map(|(address, name)| format!("{name}:{address}")).collect();
     let settings = Settings::from_container(container);
-    let doc = doc
+    let builder = builder
         .set("AutoRemove", settings.auto_remove)
         .set("CapAdd", or_null(&spec.cap_add))
         .set("CapDrop", or_null(&spec.cap_drop))
@@ -76,15 +78,15 @@ pub fn host_config(container: &ContainerState) -> Value {
         .set("SecurityOpt", or_null(&security_options(spec)))
         .opt("Sysctls", json!(spec.sysctls))
         .set("UsernsMode", if spec.users.is_some() { "private" } else { "host" });
-    let doc = merge_requested(doc, &settings.request["HostConfig"]);
+    let builder = merge_requested(builder, &settings.request["HostConfig"]);
     let is_standalone = container.owner() == Owner::User;
-    let doc = if is_standalone {
-        doc.set("LogConfig", log_config(&settings.request["HostConfig"]))
+    let builder = if is_standalone {
+        builder.set("LogConfig", log_config(&settings.request["HostConfig"]))
     } else {
-        doc
+        builder
     };
     let paths = |list: &[&str]| Some(json!(list)).filter(|_| !container.plan().system_paths);
-    resources(doc, container)
+    resources(builder, container)
         .set("MaskedPaths", paths(profile::MASKED_PATHS))
         .set("ReadonlyPaths", paths(profile::READONLY_PATHS))
         .set("MemorySwappiness", spec.resources.swappiness)
@@ -96,19 +98,19 @@ pub fn host_config(container: &ContainerState) -> Value {
 }
 
 /// Overrides the values in `doc` with the values from the create request.
-fn merge_requested(doc: ObjectBuilder, requested: &Value) -> ObjectBuilder {
-    let defaults = doc.build();
+fn merge_requested(builder: ObjectBuilder, requested: &Value) -> ObjectBuilder {
+    let defaults = builder.build();
     let Value::Object(defaults) = defaults else { return ObjectBuilder::default() };
     let lookup = |key: &str| {
         let requested =
             requested.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1;
         (!requested.is_null() && *requested != "").then(|| requested.clone())
     };
-    let doc = defaults.into_iter().fold(ObjectBuilder::default(), |doc, (key, value)| {
+    let builder = defaults.into_iter().fold(ObjectBuilder::default(), |builder, (key, value)| {
         let merged = lookup(&key).unwrap_or(value);
-        doc.set(&key, merged)
+        builder.set(&key, merged)
     });
-    OPTIONAL_KEYS.iter().fold(doc, |doc, key| doc.some(key, lookup(key)))
+    OPTIONAL_KEYS.iter().fold(builder, |builder, key| builder.some(key, lookup(key)))
 }
 
 /// Returns the requested log configuration of a standalone container. The driver defaults to `json-file`.
@@ -139,14 +141,15 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> Value {
     json!({"Name": name, "MaximumRetryCount": max_retries})
 }
 
-fn resources(doc: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
+fn resources(builder: ObjectBuilder, container: &ContainerState) -> ObjectBuilder {
     let limits = &container.spec().resources;
     let ulimit = |u: &Ulimit| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard});
     let ulimits: Vec<Value> = container.spec().ulimits.iter().map(ulimit).collect();
     let default_swap = |memory| i64::try_from(memory).unwrap_or(i64::MAX).saturating_mul(2);
     let swap = limits.memory_swap.or(limits.memory.map(default_swap)).unwrap_or(0);
-    let group = container.plan().cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
-    doc.set("CgroupParent", group)
+    let cgroup_parent = container.plan().cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
+    builder
+        .set("CgroupParent", cgroup_parent)
         .set("CpuShares", limits.cpu_shares.unwrap_or(0))
         .set("CpusetCpus", limits.cpuset_cpus.as_deref().unwrap_or_default())
         .set("Memory", limits.memory.unwrap_or(0))

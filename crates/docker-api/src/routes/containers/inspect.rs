@@ -95,7 +95,7 @@ fn format_command(args: &[String]) -> String {
 
 /// Formats the status, such as `Up 5 minutes (healthy)`.
 fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
-    let since = |start: u64| {
+    let elapsed_since = |start: u64| {
         let elapsed = u64::try_from(now).unwrap_or(0).saturating_sub(start);
         human_duration(Duration::from_nanos(elapsed))
     };
@@ -103,10 +103,10 @@ fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
         Phase::Created => "Created".to_owned(),
         Phase::Exited(exit) => {
             let label = if state == "restarting" { "Restarting" } else { "Exited" };
-            format!("{label} ({}) {} ago", exit.code, since(exit.finished_at))
+            format!("{label} ({}) {} ago", exit.code, elapsed_since(exit.finished_at))
         }
         Phase::Running => {
-            let uptime = since(container.started_at.unwrap_or(container.created_at));
+            let uptime = elapsed_since(container.started_at.unwrap_or(container.created_at));
             match container.health {
                 _ if container.is_paused => format!("Up {uptime} (Paused)"),
                 HealthState::None => format!("Up {uptime}"),
@@ -320,10 +320,10 @@ impl MountPoint {
             return base;
         };
         let source_path = source.to_string_lossy().into_owned();
-        let bound = MountPoint { source: source_path, read_only: *read_only, ..base };
+        let bind_mount = MountPoint { source: source_path, read_only: *read_only, ..base };
         match volume {
-            Some(name) => MountPoint { kind: "volume", name: name.clone(), ..bound },
-            None => MountPoint { kind: "bind", propagation: propagation.option(), ..bound },
+            Some(name) => MountPoint { kind: "volume", name: name.clone(), ..bind_mount },
+            None => MountPoint { kind: "bind", propagation: propagation.option(), ..bind_mount },
         }
     }
 

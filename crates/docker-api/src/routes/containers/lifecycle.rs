@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Json;
 use serde_json::{Value, json};
 use swarm_api::time::unix_nanos;
-use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, signal};
+use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, parse_signal};
 use swarm_standalone::ContainersError;
 
 use super::{find, limits};
@@ -40,7 +40,7 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
 /// Parses the stop signal and timeout.
 fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
     let name = Some(query.get("signal")).filter(|text| !text.is_empty());
-    let signal = name.map(|text| signal(text).map_err(Error::invalid)).transpose()?;
+    let signal = name.map(|text| parse_signal(text).map_err(Error::invalid)).transpose()?;
     let grace = match query.get("t") {
         "" => None,
         text => {
@@ -82,8 +82,8 @@ pub async fn kill(
     query: Query,
 ) -> Result<StatusCode> {
     let signal = match query.get("signal") {
-        "" => signal("KILL"),
-        name => signal(name),
+        "" => parse_signal("KILL"),
+        name => parse_signal(name),
     };
     let container = find(&api, &id)?;
     if container.phase != Phase::Running {

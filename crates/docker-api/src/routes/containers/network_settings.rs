@@ -89,12 +89,12 @@ impl NetworkState {
 
     /// `NetworkSettings.Networks`.
     pub fn networks(&self, container: &ContainerState) -> Networks {
-        let shared = match container.spec().network {
+        let mode_name = match container.spec().network {
             NetworkMode::Host => Some("host"),
             NetworkMode::None if container.owner() == Owner::Task => Some("none"),
             _ => None,
         };
-        if let Some(name) = shared {
+        if let Some(name) = mode_name {
             return Networks(vec![(name.to_owned(), Endpoint::default())]);
         }
         let Some(task) = self.task(container) else { return self.standalone_networks(container) };
@@ -205,7 +205,7 @@ impl NetworkState {
         let exposed = self.exposed(container);
         let mut map = exposed
             .iter()
-            .fold(ObjectBuilder::default(), |doc, port| doc.set(port, Value::Null))
+            .fold(ObjectBuilder::default(), |builder, port| builder.set(port, Value::Null))
             .build();
         for port in self.ports(container) {
             let binding = json!({"HostIp": port.host_ip, "HostPort": port.published.to_string()});

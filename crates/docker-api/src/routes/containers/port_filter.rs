@@ -59,8 +59,8 @@ mod tests {
         assert!(plain.matches(80, "tcp") && !plain.matches(80, "udp") && !plain.matches(81, "tcp"));
         let range = filter("8000-8080/UDP").unwrap();
         assert!(range.matches_name("8080/udp") && !range.matches_name("8081/udp"));
-        for bad in ["", "x", "80/", "80/icmp", "90-80", "70000", "-1"] {
-            assert!(filter(bad).is_err(), "{bad}");
+        for invalid in ["", "x", "80/", "80/icmp", "90-80", "70000", "-1"] {
+            assert!(filter(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -41,15 +41,15 @@ pub async fn stats(
 ) -> Result<Response> {
     let container = find(&api, &id)?;
     let is_stream = query.get("stream").is_empty() || query.flag("stream");
-    let first = Sample::default();
+    let baseline = Sample::default();
     if !is_stream {
-        let first =
-            if query.flag("one-shot") { first } else { take_baseline(&api, &container).await? };
+        let baseline =
+            if query.flag("one-shot") { baseline } else { take_baseline(&api, &container).await? };
         let current = Sample::take(&api, &container).await?;
-        return Ok(Json(current.to_json(&container, &first)).into_response());
+        return Ok(Json(current.to_json(&container, &baseline)).into_response());
     }
     let samples =
-        stream::unfold((api, container, first), |(api, container, previous)| async move {
+        stream::unfold((api, container, baseline), |(api, container, previous)| async move {
             if previous.taken_at.is_some() {
                 sleep(SAMPLE_INTERVAL).await;
             }
@@ -64,11 +64,11 @@ pub async fn stats(
 
 /// Takes the first sample, then waits one interval if the container is running.
 async fn take_baseline(api: &Api, container: &ContainerState) -> Result<Sample> {
-    let first = Sample::take(api, container).await?;
+    let baseline = Sample::take(api, container).await?;
     if container.phase == Phase::Running {
         sleep(SAMPLE_INTERVAL).await;
     }
-    Ok(first)
+    Ok(baseline)
 }
 
 /// Resource usage at a point in time.
@@ -215,24 +215,24 @@ pub async fn top(
         let message = "only admins can rename columns in ps_args";
         return Err(Error::new(axum::http::StatusCode::FORBIDDEN, message));
     }
-    let failed = |reason: &str| {
+    let ps_error = |reason: &str| {
         let message = format!("ps {args} failed: {reason}");
         Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, message)
     };
     let pid_list = processes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let mut output = ps(args, Some(&pid_list)).await.map_err(|reason| failed(&reason))?;
+    let mut output = ps(args, Some(&pid_list)).await.map_err(|reason| ps_error(&reason))?;
     if !output.status.success() {
         // Some options cannot be combined with a PID list.
-        output = ps(args, None).await.map_err(|reason| failed(&reason))?;
+        output = ps(args, None).await.map_err(|reason| ps_error(&reason))?;
     }
     if !output.status.success() {
         // The first line is the error message; the rest is usage text.
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reason = stderr.trim().lines().next().unwrap_or_default();
-        return Err(failed(reason.trim_start_matches("error: ")));
+        return Err(ps_error(reason.trim_start_matches("error: ")));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| failed("output has no PID column"))
+    parse_ps_output(&text, &processes).map(Json).ok_or_else(|| ps_error("output has no PID column"))
 }
 
 /// Runs `ps` with `args`, restricted to the comma-separated PIDs in `processes` if specified.

@@ -116,7 +116,7 @@ where
         last_update: Arc::default(),
         status: status.clone(),
     });
-    let audited = Extension(status.clone());
+    let status_extension = Extension(status.clone());
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
         let result = operation.await;
         status.set(result.as_ref().map_or_else(|error| error.status, |()| StatusCode::OK));
@@ -135,7 +135,7 @@ where
         Message::Line(line) => line,
         Message::Failed(error) => encode_line(&error_line(&error)),
     });
-    Ok(([(CONTENT_TYPE, "application/json")], audited, api.stream(lines)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], status_extension, api.stream(lines)).into_response())
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     images
         .retain(|image| until.is_none_or(|until| created_nanos(image.created.as_deref()) < until));
     for (key, is_before) in [("before", true), ("since", false)] {
-        for reference in filters.limited(key)? {
+        for reference in filters.checked_patterns(key)? {
             let reference_time =
                 unix_seconds(api.engine().images().get(reference).await?.created.as_deref());
             images.retain(|image| {
@@ -32,7 +32,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
         }
     }
     images.retain(|image| matches_filters(image, &filters));
-    let references = compile(filters.limited("reference")?);
+    let references = compile_globs(filters.checked_patterns("reference")?);
     if !references.is_empty() {
         // Show only the names that match the filter.
         for image in &mut images {
@@ -45,7 +45,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
 }
 
 /// Pairs each value with its compiled glob, or `None` if the glob is invalid.
-fn compile(values: &[String]) -> Vec<(&str, Option<Glob>)> {
+fn compile_globs(values: &[String]) -> Vec<(&str, Option<Glob>)> {
     values.iter().map(|value| (value.as_str(), Glob::parse_path_pattern(value).ok())).collect()
 }
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn reference_filter_matches_with_or_without_tag() {
         let matches = |name: &str, filter: &str| {
-            super::matches_reference(name, &super::compile(&[filter.to_owned()]))
+            super::matches_reference(name, &super::compile_globs(&[filter.to_owned()]))
         };
         for filter in ["web", "web:1", "we*", "*:1"] {
             assert!(matches("web:1", filter), "{filter}");

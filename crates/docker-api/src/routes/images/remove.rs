@@ -30,8 +30,8 @@ fn to_json(removed: &Removed) -> Value {
 
 /// Emits `untag` and `delete` events for a removed image.
 fn emit_removal_events(api: &Api, id: &str, removed: &[Removed]) {
-    for step in removed {
-        match step {
+    for entry in removed {
+        match entry {
             Removed::Untagged(_) => emit_event(api, "untag", id, id),
             Removed::Deleted(id) => emit_event(api, "delete", id, id),
         }
@@ -70,9 +70,9 @@ pub async fn prune(State(api): State<Api>, audit: Audit, query: Query) -> Result
             continue;
         }
         match api.engine().images().remove(&image.digest, true, used).await {
-            Ok(steps) => {
-                emit_removal_events(&api, &image.id, &steps);
-                removed.extend(steps.iter().map(to_json));
+            Ok(entries) => {
+                emit_removal_events(&api, &image.id, &entries);
+                removed.extend(entries.iter().map(to_json));
                 names.push(image.repo_tags.first().unwrap_or(&image.id).clone());
             }
             // Removed concurrently.

@@ -36,7 +36,7 @@ pub async fn connect(
     mut body: Fields,
 ) -> Result<()> {
     let container = body.string("Container")?;
-    audit.set_object(audited_name(api, &container, reference, &network));
+    audit.set_object(audit_object(api, &container, reference, &network));
     let mut config = body.object("EndpointConfig")?;
     if let Some(container_id) = standalone_id(api, &container)? {
         let id_and_name = network_identity(reference, &network);
@@ -73,7 +73,7 @@ pub async fn disconnect(
     mut body: Fields,
 ) -> Result<()> {
     let container = body.string("Container")?;
-    audit.set_object(audited_name(api, &container, reference, &network));
+    audit.set_object(audit_object(api, &container, reference, &network));
     if let Some(container_id) = standalone_id(api, &container)? {
         let id_and_name = network_identity(reference, &network);
         let network = resolve_network(api, reference, network)?;
@@ -93,7 +93,7 @@ pub async fn disconnect(
 }
 
 /// Returns the object of the audit event: the container and the network.
-fn audited_name(api: &Api, container: &str, reference: &str, network: &Result<Network>) -> String {
+fn audit_object(api: &Api, container: &str, reference: &str, network: &Result<Network>) -> String {
     let container = find(api, container).map_or_else(|_| container.to_owned(), |state| state.name);
     let [_, network] = network_identity(reference, network);
     format!("container {container}, network {network}")

@@ -63,7 +63,7 @@ pub fn parse(mut body: Fields) -> Result<NetworkCreate> {
         attachable: body.flag("Attachable")?,
         ingress: body.flag("Ingress")?,
         ipv6: body.flag("EnableIPv6")?,
-        ipam: ipam(body.object("IPAM")?)?,
+        ipam: parse_ipam(body.object("IPAM")?)?,
     };
     if is_local {
         local_config(spec).map(NetworkCreate::Local)
@@ -139,7 +139,7 @@ fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
     text.parse().map(Some).map_err(invalid)
 }
 
-fn ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
+fn parse_ipam(mut ipam: Fields) -> Result<Vec<IpamConfig>> {
     let driver = ipam.string("Driver")?;
     if !matches!(driver.as_str(), "" | "default") {
         return Err(Error::unsupported(&format!("IPAM.Driver {driver}")));

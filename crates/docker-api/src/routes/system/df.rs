@@ -33,7 +33,7 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
     if is_requested("volume") {
         volumes = volume_usage(&api).await?;
     }
-    let builds = match is_requested("build-cache") {
+    let build_cache = match is_requested("build-cache") {
         true => build::usage(&api).await?,
         false => Value::Null,
     };
@@ -42,7 +42,7 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<Value>> {
         "Images": images,
         "Containers": containers,
         "Volumes": volumes,
-        "BuildCache": builds,
+        "BuildCache": build_cache,
     })))
 }
 
@@ -71,7 +71,7 @@ async fn image_usage(api: &Api) -> Result<(u64, Value)> {
 /// Size and reference count of a layer.
 struct LayerUsage {
     size: u64,
-    images: usize,
+    ref_count: usize,
 }
 
 fn count_layers<'a>(
@@ -79,15 +79,15 @@ fn count_layers<'a>(
 ) -> HashMap<&'a str, LayerUsage> {
     let mut layers: HashMap<&str, LayerUsage> = HashMap::new();
     for layer in images.flatten() {
-        let first = || LayerUsage { size: layer.size, images: 0 };
-        layers.entry(&layer.chain_id).or_insert_with(first).images += 1;
+        let new_usage = || LayerUsage { size: layer.size, ref_count: 0 };
+        layers.entry(&layer.chain_id).or_insert_with(new_usage).ref_count += 1;
     }
     layers
 }
 
 fn shared_size(image: &[image::Layer], layers: &HashMap<&str, LayerUsage>) -> u64 {
     let usages = image.iter().filter_map(|layer| layers.get(layer.chain_id.as_str()));
-    usages.filter(|layer| layer.images > 1).map(|layer| layer.size).sum()
+    usages.filter(|layer| layer.ref_count > 1).map(|layer| layer.size).sum()
 }
 
 async fn volume_usage(api: &Api) -> Result<Value> {

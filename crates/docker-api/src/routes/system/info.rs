@@ -59,7 +59,7 @@ async fn engine_info(api: &Api) -> Result<Map<String, Value>> {
 fn host_info(system: &SystemInfo) -> Map<String, Value> {
     let description = (system.describe)();
     let resources = description.resources.clone().unwrap_or_default();
-    let files = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+    let open_fds = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     let host = ObjectBuilder::default()
         .set("ID", system.id.as_str())
         .set("Name", description.hostname.as_str())
@@ -72,10 +72,10 @@ fn host_info(system: &SystemInfo) -> Map<String, Value> {
         .set("Architecture", std::env::consts::ARCH)
         .set("NCPU", resources.nano_cpus / 1_000_000_000)
         .set("MemTotal", resources.memory_bytes)
-        .set("GenericResources", generic(&resources))
+        .set("GenericResources", generic_resources(&resources))
         .set("DockerRootDir", system.root.to_string_lossy())
         .set("Labels", labels(&description))
-        .set("NFd", files)
+        .set("NFd", open_fds)
         .set("Driver", "overlay2")
         .set("DriverStatus", json!([["Backing Filesystem", system.filesystem]]))
         .set("Plugins", plugins(&description))
@@ -105,7 +105,7 @@ fn supported_limits() -> Map<String, Value> {
 
 /// Returns the fields that are identical on all nodes.
 fn static_info() -> Map<String, Value> {
-    let none = json!({ "ID": "" });
+    let empty_commit = json!({ "ID": "" });
     let info = ObjectBuilder::default()
         .set("IPv4Forwarding", true)
         .set("Debug", false)
@@ -120,9 +120,9 @@ fn static_info() -> Map<String, Value> {
         .set("LiveRestoreEnabled", true)
         .set("Isolation", "")
         .set("InitBinary", RUNTIME)
-        .set("ContainerdCommit", none.clone())
-        .set("RuncCommit", none.clone())
-        .set("InitCommit", none)
+        .set("ContainerdCommit", empty_commit.clone())
+        .set("RuncCommit", empty_commit.clone())
+        .set("InitCommit", empty_commit)
         .set("SecurityOptions", json!(["name=seccomp,profile=builtin"]))
         .set("CDISpecDirs", json!(swarm_engine::cdi::SPEC_DIRS))
         .set("Warnings", Value::Null);
@@ -136,7 +136,7 @@ fn into_map(object: Value) -> Map<String, Value> {
     }
 }
 
-fn generic(resources: &Resources) -> Value {
+fn generic_resources(resources: &Resources) -> Value {
     match resources.generic.as_slice() {
         [] => Value::Null,
         generic => spec::generic(generic),
@@ -201,11 +201,11 @@ async fn swarm_info(api: &Api) -> Value {
             info.into()
         }
         Ok(Err(error)) => info.set("Error", error.message).build(),
-        Err(_) => info.set("Error", no_leader(&membership)).build(),
+        Err(_) => info.set("Error", no_leader_message(&membership)).build(),
     }
 }
 
-fn no_leader(membership: &InfoResponse) -> String {
+fn no_leader_message(membership: &InfoResponse) -> String {
     match membership.error.as_str() {
         "" => "the swarm does not have a reachable leader".into(),
         error => error.to_owned(),
@@ -215,9 +215,9 @@ fn no_leader(membership: &InfoResponse) -> String {
 async fn cluster_info(api: &Api) -> Result<Map<String, Value>> {
     let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
     let managers = nodes.iter().filter(|node| node.role() == NodeRole::Manager).count();
-    let stored = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
+    let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
     let info = ObjectBuilder::default().set("Nodes", nodes.len()).set("Managers", managers);
-    Ok(into_map(info.set("Cluster", swarm_docker_types::cluster::info(&stored)).build()))
+    Ok(into_map(info.set("Cluster", swarm_docker_types::cluster::info(&cluster)).build()))
 }
 
 /// Returns the host part of `HOST:PORT`, without IPv6 brackets.

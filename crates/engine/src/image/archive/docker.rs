@@ -39,17 +39,18 @@ impl ManifestEntry {
 }
 
 /// Parses `manifest.json` and validates the number of images and tags before they are processed.
-pub(super) fn items(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
+pub(super) fn manifest_entries(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
     let items: Vec<ManifestEntry> = contents.document("manifest.json")?;
     check_count("the number of images in the archive", items.len())?;
-    let names: usize = items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
-    check_count("the number of tags in the archive", names)?;
+    let tag_count: usize =
+        items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
+    check_count("the number of tags in the archive", tag_count)?;
     Ok(items)
 }
 
 /// Stores the blobs of every image in the archive and generates their manifests.
 pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Vec<NamedManifest>> {
-    let items = items(contents)?;
+    let items = manifest_entries(contents)?;
     let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
     // Images in an archive can share files.
     let mut stored: HashMap<String, (String, u64)> = HashMap::new();

@@ -28,7 +28,7 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
     let index: Index = contents.document("index.json")?;
     check_count("the number of images in the archive", index.manifests.len())?;
     let items = if contents.documents.contains_key("manifest.json") {
-        docker::items(contents)?
+        docker::manifest_entries(contents)?
     } else {
         Vec::new()
     };
@@ -51,10 +51,10 @@ pub(super) fn images(contents: &mut ArchiveContents, inner: &Inner) -> Result<Ve
         {
             names.set_index(digest);
         }
-        let same = |existing: &&mut (bool, NamedManifest)| {
+        let is_same_image = |existing: &&mut (bool, NamedManifest)| {
             existing.1.0 == digest && existing.1.1.list == names.list
         };
-        match images.iter_mut().find(same) {
+        match images.iter_mut().find(is_same_image) {
             Some((_, (_, existing))) => {
                 existing.tags.extend(names.tags);
                 existing.digests.extend(names.digests);
@@ -90,9 +90,9 @@ impl Layout<'_> {
             Document::Manifest(manifest) => Ok((entry.digest.clone(), manifest, None)),
             Document::Index(index) => {
                 let first = || index.manifests.iter().find(|entry| entry.is_image());
-                let chosen = index.select(&entry.digest, &Platform::host());
-                let chosen = chosen.or_else(|error| first().ok_or(error))?;
-                let (digest, manifest, _) = self.resolve(chosen, depth + 1)?;
+                let selected = index.select(&entry.digest, &Platform::host());
+                let selected = selected.or_else(|error| first().ok_or(error))?;
+                let (digest, manifest, _) = self.resolve(selected, depth + 1)?;
                 Ok((digest, manifest, Some((entry.digest.clone(), index))))
             }
         }
@@ -175,17 +175,20 @@ mod tests {
 
     #[test]
     fn derives_image_name_from_annotations() {
-        let named = |all: &[(&str, &str)]| {
+        let tag_for = |annotations: &[(&str, &str)]| {
             let mut entry = Descriptor::new("", String::new(), 0);
             let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-            entry.annotations = all.iter().map(owned).collect();
+            entry.annotations = annotations.iter().map(owned).collect();
             annotated_names(&entry).tags.pop_first().unwrap_or_default()
         };
-        assert_eq!(named(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "1")]), "app:1");
-        assert_eq!(named(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "new")]), "app:new");
-        assert_eq!(named(&[(REF_NAME, "r.example/app:2")]), "r.example/app:2");
+        assert_eq!(tag_for(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "1")]), "app:1");
+        assert_eq!(
+            tag_for(&[(IMAGE_NAME, "docker.io/library/app:1"), (REF_NAME, "new")]),
+            "app:new"
+        );
+        assert_eq!(tag_for(&[(REF_NAME, "r.example/app:2")]), "r.example/app:2");
         for invalid in ["1", "Grüße/x:1", "a/b:c+d", "x:1@y"] {
-            assert_eq!(named(&[(REF_NAME, invalid)]), "", "{invalid}");
+            assert_eq!(tag_for(&[(REF_NAME, invalid)]), "", "{invalid}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::image::tests::fixture::{RawTar, load, store};
 async fn registry_takes_precedence_over_local_tag() {
     let registry =
         RegistryProcess::start(false).await.expect("docker-registry should be installed");
-    let name = registry.name("app:1");
+    let name = registry.image_name("app:1");
     let (_dir, images) = store().await;
     let local = load(&images, &name, &RawTar::default().file("a", b"local").finish()).await;
     assert_eq!(images.distribution(&name, None, None).await.unwrap().digest, local.digest);

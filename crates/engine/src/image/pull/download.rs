@@ -10,7 +10,7 @@ use tokio::fs;
 use tokio::sync::mpsc;
 
 use super::partial_file::{PartialFile, WriteLock};
-use crate::image::blobs::MAX_BLOB;
+use crate::image::blobs::MAX_BLOB_SIZE;
 use crate::image::blocking;
 use crate::image::error::{ImageError, IoContext, Result};
 use crate::image::manifest::Descriptor;
@@ -41,16 +41,19 @@ pub(super) struct Download<'a> {
 impl Download<'_> {
     /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of bytes received.
     pub(super) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
-        if self.blob.size > MAX_BLOB {
-            return Err(ImageError::LimitExceeded { subject: self.subject(), limit: MAX_BLOB });
+        if self.blob.size > MAX_BLOB_SIZE {
+            return Err(ImageError::LimitExceeded {
+                subject: self.subject(),
+                limit: MAX_BLOB_SIZE,
+            });
         }
         let mut stalled_attempts = 0;
         loop {
-            let before = self.length().await;
+            let initial_length = self.length().await;
             match self.attempt(on_bytes).await {
                 Ok(()) => return Ok(()),
                 // The partial file was corrupt or contained other content; restart the download.
-                Err(ImageError::DigestMismatch { .. }) if before > 0 => {
+                Err(ImageError::DigestMismatch { .. }) if initial_length > 0 => {
                     tracing::debug!(
                         digest = self.blob.digest,
                         "discarded partial download after digest mismatch"
@@ -58,7 +61,7 @@ impl Download<'_> {
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
-                    let progressed = self.length().await > before + MIN_PROGRESS;
+                    let progressed = self.length().await > initial_length + MIN_PROGRESS;
                     stalled_attempts = if progressed { 0 } else { stalled_attempts + 1 };
                     if stalled_attempts == MAX_STALLED_ATTEMPTS {
                         return Err(error);
@@ -105,12 +108,12 @@ impl Download<'_> {
     ) -> Result<PartialFile> {
         let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let length = part.length;
-        let (written, received) = tokio::join!(
+        let (write_result, receive_result) = tokio::join!(
             blocking(move || part.append(chunks)),
             self.forward(stream, length, sender, on_bytes)
         );
-        let part = written?;
-        if let Err(ImageError::LimitExceeded { .. }) = received {
+        let part = write_result?;
+        if let Err(ImageError::LimitExceeded { .. }) = receive_result {
             fs::remove_file(&self.part).await.context(|| self.context())?;
         }
         // A connection error is irrelevant if all bytes arrived. The digest is verified later.
@@ -118,9 +121,9 @@ impl Download<'_> {
             let closed_early = || {
                 self.registry_error("connection closed before the download completed".to_owned())
             };
-            return received.and_then(|()| Err(closed_early()));
+            return receive_result.and_then(|()| Err(closed_early()));
         }
-        match received {
+        match receive_result {
             Err(error @ ImageError::LimitExceeded { .. }) => Err(error),
             _ => Ok(part),
         }

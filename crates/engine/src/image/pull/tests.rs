@@ -65,8 +65,8 @@ impl RegistryProcess {
         panic!("docker-registry exited during startup");
     }
 
-    pub(super) fn name(&self, rest: &str) -> String {
-        format!("127.0.0.1:{}/{rest}", self.port)
+    pub(super) fn image_name(&self, path: &str) -> String {
+        format!("127.0.0.1:{}/{path}", self.port)
     }
 }
 
@@ -151,7 +151,7 @@ async fn push_layer(name: &str, architecture: &str, tar: &[u8], gzip: bool) -> P
 }
 
 async fn push_blob(name: &str, blob: &[u8]) {
-    let (repository, _) = address(name);
+    let (repository, _) = repository_url_and_tag(name);
     let start = Client::new().post(format!("{repository}/blobs/uploads/")).send().await.unwrap();
     let location = start.headers()[LOCATION].to_str().unwrap();
     let url = Url::parse_with_params(location, [("digest", from_bytes(blob))]).unwrap();
@@ -160,7 +160,7 @@ async fn push_blob(name: &str, blob: &[u8]) {
 }
 
 async fn push_manifest(name: &str, bytes: &[u8], media_type: &str) {
-    let (repository, tag) = address(name);
+    let (repository, tag) = repository_url_and_tag(name);
     let request = Client::new().put(format!("{repository}/manifests/{tag}"));
     let request = request.header(CONTENT_TYPE, media_type).body(bytes.to_vec());
     let response = request.send().await.unwrap();
@@ -168,7 +168,7 @@ async fn push_manifest(name: &str, bytes: &[u8], media_type: &str) {
 }
 
 /// Returns the repository URL and tag for an image name.
-fn address(name: &str) -> (String, String) {
+fn repository_url_and_tag(name: &str) -> (String, String) {
     let Reference { registry, repository, tag, .. } = Reference::parse(name).unwrap();
     (format!("http://{registry}/v2/{repository}"), tag.unwrap())
 }
@@ -178,7 +178,7 @@ async fn pull(store: &ImageStore, name: &str) -> crate::image::Result<Image> {
 }
 
 /// Returns deterministic, incompressible bytes.
-fn noise(length: usize) -> Vec<u8> {
+fn random_bytes(length: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let mut next = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -190,7 +190,7 @@ fn noise(length: usize) -> Vec<u8> {
 #[tokio::test]
 async fn pulls_and_unpacks_by_tag_and_digest() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let name = registry.name("team/app:1");
+    let name = registry.image_name("team/app:1");
     let pushed = push(&name, "amd64", b"hello", true).await;
     let (_dir, images) = store().await;
     let steps = Mutex::new(Vec::new());
@@ -198,15 +198,15 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
     let image = images.pull(&name, PullOptions::default(), on_progress).await.unwrap();
     assert_eq!((&image.digest, &image.repo_tags), (&pushed.digest, &vec![name.clone()]));
     assert_eq!(steps.lock().last(), Some(&PullStep::Unpacking));
-    let dirs = images.unpacked(&image).await.unwrap();
+    let dirs = images.layer_dirs(&image).await.unwrap();
     assert_eq!(std::fs::read(dirs[0].join("content")).unwrap(), b"hello");
 
     let (_dir, by_digest) = store().await;
-    let pinned = format!("{}@{}", registry.name("team/app:other"), pushed.digest);
+    let pinned = format!("{}@{}", registry.image_name("team/app:other"), pushed.digest);
     assert_eq!(pull(&by_digest, &pinned).await.unwrap().digest, pushed.digest);
     assert_eq!(by_digest.get(&pinned).await.unwrap().id, image.id);
     assert!(
-        by_digest.get(&registry.name("team/app:other")).await.is_err(),
+        by_digest.get(&registry.image_name("team/app:other")).await.is_err(),
         "pull by digest should not create a tag"
     );
 }
@@ -214,7 +214,7 @@ async fn pulls_and_unpacks_by_tag_and_digest() {
 #[tokio::test]
 async fn failed_unpack_leaves_no_tag_or_blobs() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let name = registry.name("app:1");
+    let name = registry.image_name("app:1");
     let good = push(&name, "amd64", b"good", false).await;
     let (dir, images) = store().await;
     pull(&images, &name).await.unwrap();
@@ -233,7 +233,7 @@ async fn selects_platform_from_index() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
     let mut manifests = Vec::new();
     for architecture in ["riscv64", "amd64", "arm64"] {
-        let name = registry.name(&format!("multi:{architecture}"));
+        let name = registry.image_name(&format!("multi:{architecture}"));
         let pushed = push(&name, architecture, architecture.as_bytes(), false).await;
         let size = pushed.manifest.len() as u64;
         let mut entry = Descriptor::new(OCI_MANIFEST, pushed.digest, size);
@@ -243,7 +243,7 @@ async fn selects_platform_from_index() {
     }
     let index = Index { schema_version: 2, media_type: Some(OCI_INDEX.to_owned()), manifests };
     let bytes = serde_json::to_vec(&index).unwrap();
-    let name = registry.name("multi:all");
+    let name = registry.image_name("multi:all");
     push_manifest(&name, &bytes, OCI_INDEX).await;
 
     let (_dir, images) = store().await;
@@ -264,11 +264,13 @@ async fn selects_platform_from_index() {
 #[tokio::test]
 async fn missing_image_returns_not_found() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let existing = registry.name("app:1");
+    let existing = registry.image_name("app:1");
     push(&existing, "amd64", b"x", false).await;
     let (_dir, images) = store().await;
-    let unknown_digest = format!("{}@{}", registry.name("app"), from_bytes(b"wrong"));
-    for name in [registry.name("nobody/nothing:1"), registry.name("app:2"), unknown_digest] {
+    let unknown_digest = format!("{}@{}", registry.image_name("app"), from_bytes(b"wrong"));
+    for name in
+        [registry.image_name("nobody/nothing:1"), registry.image_name("app:2"), unknown_digest]
+    {
         let error = pull(&images, &name).await.unwrap_err();
         assert!(matches!(error, ImageError::NotInRegistry { .. }), "{error}");
         let start = format!("image not found: {name}: registry 127.0.0.1:{}", registry.port);
@@ -284,7 +286,7 @@ async fn missing_image_returns_not_found() {
 async fn validates_basic_auth_credentials() {
     let Some(registry) = RegistryProcess::start(true).await else { return };
     let (_dir, images) = store().await;
-    let name = registry.name("app:1");
+    let name = registry.image_name("app:1");
     let with_password = |password: &str| {
         let (user, password) = ("user".to_owned(), password.to_owned());
         let auth = Some(RegistryAuth::Basic { user, password });

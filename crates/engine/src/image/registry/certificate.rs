@@ -20,7 +20,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
+    fn parse(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.certificate).collect();
         let chain = chain.map_err(|error| format!("invalid client certificate: {error}"))?;
         // Discard the parser error because it could contain key material.
@@ -34,7 +34,7 @@ pub fn client_config(
     trusted: &[Vec<u8>],
     identity: Option<&Identity>,
 ) -> Result<ClientConfig, String> {
-    let identity = identity.map(Identity::read).transpose()?;
+    let identity = identity.map(Identity::parse).transpose()?;
     let trusted: Result<Vec<_>, _> =
         trusted.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem)).collect();
     let trusted = trusted.map_err(|error| format!("invalid registry certificate: {error}"))?;

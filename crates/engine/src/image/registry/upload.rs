@@ -55,8 +55,8 @@ impl Registry {
         size: u64,
         on_progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<()> {
-        let start = self.http.post(format!("{}/blobs/uploads/", self.url));
-        let started = self.send(start.timeout(self.document_timeout)).await?;
+        let request = self.http.post(format!("{}/blobs/uploads/", self.url));
+        let response = self.send(request.timeout(self.document_timeout)).await?;
         // Upload the blob in a single request, which all registries support.
         let mut uploaded = 0;
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
@@ -65,7 +65,7 @@ impl Registry {
             on_progress(uploaded);
             chunk.map(Frame::data)
         });
-        let location = self.upload_location(&started)?;
+        let location = self.upload_location(&response)?;
         let request = self.http.patch(location.clone()).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
         let response =

@@ -5,7 +5,7 @@ use crate::image::digest::from_bytes;
 use crate::image::manifest::{Descriptor, LAYER, Manifest, OCI_CONFIG};
 use crate::image::tests::fixture::{RawTar, docker_archive, load, store};
 
-fn shop(repository_allowed: bool) -> Restriction {
+fn shop_restriction(repository_allowed: bool) -> Restriction {
     Restriction { stack: "shop".into(), repository_allowed }
 }
 
@@ -36,7 +36,7 @@ async fn cached_image_is_inaccessible_by_digest_or_id() {
     let old = load(&store, "shop/web:1", &layer("old")).await;
     load(&store, "shop/web:1", &layer("new")).await;
     let allowed = async |name: &str, repository_allowed| {
-        store.get_allowed(name, Some(&shop(repository_allowed))).await.is_ok()
+        store.get_allowed(name, Some(&shop_restriction(repository_allowed))).await.is_ok()
     };
     let disguised = format!("shop/web:1@{}", private.digest);
     for name in [disguised.as_str(), &private.id, &private.digest, &private.id[7..19]] {
@@ -56,11 +56,11 @@ async fn cached_image_is_inaccessible_by_digest_or_id() {
 async fn restricted_fetch_grants_stack_access_without_tagging() {
     let (_dir, store) = store().await;
     let digest = receive(&store, &layer("a"), &from_bytes(&layer("a"))).await;
-    let image = store.commit("app:1", &digest, Some(&shop(false))).await.unwrap();
+    let image = store.commit("app:1", &digest, Some(&shop_restriction(false))).await.unwrap();
     assert!(image.repo_tags.is_empty());
     let name = format!("app@{digest}");
-    assert!(store.get_allowed(&name, Some(&shop(false))).await.is_ok());
-    let blog = Restriction { stack: "blog".into(), ..shop(false) };
+    assert!(store.get_allowed(&name, Some(&shop_restriction(false))).await.is_ok());
+    let blog = Restriction { stack: "blog".into(), ..shop_restriction(false) };
     assert!(store.get_allowed(&name, Some(&blog)).await.is_err());
     assert!(store.stack_blobs("shop").await.unwrap().contains(&image.id));
     assert!(store.stack_blobs("blog").await.unwrap().is_empty());
@@ -72,17 +72,19 @@ async fn restricted_image_cannot_claim_foreign_layers() {
     let layers = ["base", "private"].map(|content| (layer(content), layer(content)));
     store.load(Cursor::new(docker_archive("bank/private:1", &layers))).await.unwrap();
     let private = store.get("bank/private:1").await.unwrap();
-    store.unpacked(&private).await.unwrap();
+    store.layer_dirs(&private).await.unwrap();
     let (base, top) = (&private.layers[0], &private.layers[1]);
 
     let false_diff_id = receive(&store, &layer("other"), &base.diff_id).await;
-    let error = store.commit("app:1", &false_diff_id, Some(&shop(true))).await.unwrap_err();
+    let error =
+        store.commit("app:1", &false_diff_id, Some(&shop_restriction(true))).await.unwrap_err();
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
 
     let chain_text = format!("{} {}", base.chain_id, top.diff_id);
     assert_eq!(from_bytes(chain_text.as_bytes()), top.chain_id);
     let chain_as_layer = receive(&store, chain_text.as_bytes(), &top.chain_id).await;
-    let error = store.commit("app:1", &chain_as_layer, Some(&shop(true))).await.unwrap_err();
+    let error =
+        store.commit("app:1", &chain_as_layer, Some(&shop_restriction(true))).await.unwrap_err();
     assert!(matches!(error, ImageError::Invalid(_)), "{error}");
 
     let error = store.put_blob(&base.digest, &b"guess"[..]).await.unwrap_err();

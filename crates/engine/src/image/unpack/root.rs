@@ -78,7 +78,7 @@ impl LayerRoot {
             return apply_metadata(&self.root, path, meta);
         };
         let existing = stat(parent, name, path)?;
-        match existing.as_ref().map(kind) {
+        match existing.as_ref().map(file_type) {
             Some(SFlag::S_IFDIR) => {}
             None => with_entry(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?,
             Some(_) => {
@@ -134,7 +134,7 @@ impl LayerRoot {
             other => check_resolved(target, other)?,
         };
         let existing = stat(target_parent.as_fd(), target_name, target)?.ok_or_else(missing)?;
-        if kind(&existing) == SFlag::S_IFDIR || is_whiteout(&existing) {
+        if file_type(&existing) == SFlag::S_IFDIR || is_whiteout(&existing) {
             return Err(missing());
         }
         let (parent, name) = self.remove_existing(path)?;
@@ -143,10 +143,15 @@ impl LayerRoot {
     }
 
     /// Creates a symlink, FIFO or device node.
-    pub(super) fn node(&mut self, path: &EntryPath, meta: &Meta, node: &Node) -> Result<()> {
+    pub(super) fn create_node(
+        &mut self,
+        path: &EntryPath,
+        meta: &Meta,
+        create_node: &Node,
+    ) -> Result<()> {
         let (parent, name) = self.remove_existing(path)?;
         let mode = Mode::from_bits_truncate(meta.mode);
-        let result = match node {
+        let result = match create_node {
             Node::Symlink(target) => symlinkat(OsStr::from_bytes(target), parent, name),
             Node::Fifo => mknodat(parent, name, SFlag::S_IFIFO, mode, 0),
             Node::Char((major, minor)) => mknodat(
@@ -168,7 +173,7 @@ impl LayerRoot {
         let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
         let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
         with_entry(path, "set the owner of", chown_result)?;
-        if !matches!(node, Node::Symlink(_)) {
+        if !matches!(create_node, Node::Symlink(_)) {
             // No other process writes to this directory, so the name still refers to the new node.
             let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
             with_entry(path, "set the mode of", chmod_result)?;
@@ -191,7 +196,7 @@ impl LayerRoot {
                 let result = mknodat(parent, name, SFlag::S_IFCHR, Mode::empty(), makedev(0, 0));
                 with_entry(path, "hide", result)
             }
-            Some(existing) if kind(&existing) == SFlag::S_IFDIR => self.mark_opaque(path),
+            Some(existing) if file_type(&existing) == SFlag::S_IFDIR => self.mark_opaque(path),
             Some(_) => Ok(()),
         }
     }
@@ -226,7 +231,7 @@ impl LayerRoot {
         let Some((parent, name)) = self.locate(path, true)? else {
             return Err(path.reject("layer root must be a directory"));
         };
-        let removed = match stat(parent, name, path)?.as_ref().map(kind) {
+        let removed = match stat(parent, name, path)?.as_ref().map(file_type) {
             None => Ok(()),
             Some(SFlag::S_IFDIR) => unlinkat(parent, name, UnlinkatFlags::RemoveDir),
             Some(_) => unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
@@ -317,12 +322,12 @@ fn stat(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Option
     }
 }
 
-fn kind(stat: &FileStat) -> SFlag {
+fn file_type(stat: &FileStat) -> SFlag {
     SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
 }
 
 fn is_whiteout(stat: &FileStat) -> bool {
-    kind(stat) == SFlag::S_IFCHR && stat.st_rdev == 0
+    file_type(stat) == SFlag::S_IFCHR && stat.st_rdev == 0
 }
 
 fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<OwnedFd> {

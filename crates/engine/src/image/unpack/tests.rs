@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tar::EntryType;
 
 use super::unpack;
-use crate::image::entries::MAX_UNPACKED;
+use crate::image::entries::MAX_UNPACKED_SIZE;
 use crate::image::error::{ImageError, Result};
 use crate::image::tests::fixture::{RawTar, header};
 use crate::removal;
@@ -30,7 +30,7 @@ impl Fixture {
     }
 
     fn unpack(&self, tar: RawTar) -> Result<()> {
-        unpack(&tar.finish()[..], &self.layer, MAX_UNPACKED).map(drop)
+        unpack(&tar.finish()[..], &self.layer, MAX_UNPACKED_SIZE).map(drop)
     }
 
     fn outside_is_untouched(&self) -> bool {
@@ -117,10 +117,10 @@ fn rejects_conflicting_header_sizes() {
 fn rejects_malformed_archives() {
     let archive = RawTar::default().file("a", &[0; 2048]).finish();
     let fixture = Fixture::new();
-    assert!(unpack(&archive[..1024], &fixture.layer, MAX_UNPACKED).is_err());
+    assert!(unpack(&archive[..1024], &fixture.layer, MAX_UNPACKED_SIZE).is_err());
     let mut checksum = RawTar::default().file("a", b"x").finish();
     checksum[0] = b'b';
-    assert!(unpack(&checksum[..], &fixture.layer, MAX_UNPACKED).is_err());
+    assert!(unpack(&checksum[..], &fixture.layer, MAX_UNPACKED_SIZE).is_err());
     let sparse = RawTar::default().pax(&[("GNU.sparse.major", b"1")]).file("s", b"x");
     assert!(matches!(fixture.unpack(sparse), Err(ImageError::Unsupported(_))));
     let unknown = RawTar::default().entry(EntryType::new(b'Q'), "q", "", b"");

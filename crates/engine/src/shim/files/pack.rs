@@ -29,13 +29,13 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
         if !name.as_os_str().is_empty() {
             packer.add(inode, name)?;
         }
-        Ok(inode.metadata().is_dir() && !is_kernel_state(inode))
+        Ok(inode.metadata().is_dir() && !is_pseudo_filesystem(inode))
     })?;
     packer.archive.into_inner()?.flush()
 }
 
 /// Returns whether a directory is on procfs or sysfs. These files do not belong to the container and are not all readable.
-fn is_kernel_state(directory: &Inode) -> bool {
+fn is_pseudo_filesystem(directory: &Inode) -> bool {
     let kinds = [PROC_SUPER_MAGIC, SYSFS_MAGIC];
     fstatfs(directory).is_ok_and(|stat| kinds.contains(&stat.filesystem_type()))
 }

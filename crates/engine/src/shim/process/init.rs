@@ -16,7 +16,7 @@ use crate::wire::Failure;
 /// Command line that is visible in the container.
 const NAME: &[u8] = b"init";
 /// Offset added to the signal number to form the exit code of a killed process, following the shell convention.
-const SIGNAL_EXIT: i32 = 128;
+const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is `arg_end`.
 const ARGUMENTS_FIELD: usize = 45;
 
@@ -91,7 +91,7 @@ fn reap(child: Pid) {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(pid, code)) if pid == child => exit(code),
             Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => {
-                exit(SIGNAL_EXIT + signal as i32)
+                exit(SIGNAL_EXIT_OFFSET + signal as i32)
             }
             Ok(WaitStatus::StillAlive) | Err(_) => return,
             Ok(_) => {}

@@ -84,7 +84,8 @@ pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
     }
     for rule in profile.syscalls.iter().flatten().filter(|rule| rule.applies(host)) {
         let action = action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
-        let args = rule.args.iter().flatten().map(compare).collect::<Result<Vec<_>, _>>()?;
+        let args =
+            rule.args.iter().flatten().map(parse_comparison).collect::<Result<Vec<_>, _>>()?;
         // Skip rules that use the default action, which libseccomp rejects.
         if action == default {
             continue;
@@ -107,7 +108,7 @@ fn action(name: &str, errno: Option<u32>) -> Result<ScmpAction, String> {
     }
 }
 
-fn compare(argument: &Argument) -> Result<ScmpArgCompare, String> {
+fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, String> {
     let op = argument.op.parse();
     let (op, datum) = match op {
         Ok(ScmpCompareOp::MaskedEqual(_)) => {
@@ -154,20 +155,18 @@ impl Condition {
                 .arches
                 .as_ref()
                 .is_none_or(|names| names.is_empty() || includes_host_arch(names))
-            && self
-                .min_kernel
-                .as_ref()
-                .is_none_or(|minimum| version(host.kernel) >= version(minimum))
+            && self.min_kernel.as_ref().is_none_or(|minimum| {
+                parse_kernel_version(host.kernel) >= parse_kernel_version(minimum)
+            })
     }
 
     /// Returns whether any criterion matches.
     fn matches_any(&self, host: &Host<'_>) -> bool {
         self.caps.iter().flatten().any(|name| host.capabilities.contains(name))
             || self.arches.as_ref().is_some_and(|names| includes_host_arch(names))
-            || self
-                .min_kernel
-                .as_ref()
-                .is_some_and(|minimum| version(host.kernel) >= version(minimum))
+            || self.min_kernel.as_ref().is_some_and(|minimum| {
+                parse_kernel_version(host.kernel) >= parse_kernel_version(minimum)
+            })
     }
 }
 
@@ -184,7 +183,7 @@ fn includes_host_arch(names: &[String]) -> bool {
 }
 
 /// Parses the major and minor version from a kernel release such as `4.8.0-52-generic`.
-fn version(text: &str) -> (u32, u32) {
+fn parse_kernel_version(text: &str) -> (u32, u32) {
     let mut numbers =
         text.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))

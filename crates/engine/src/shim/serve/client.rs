@@ -68,13 +68,13 @@ impl Client {
     }
 
     /// Returns whether the entire response has been sent.
-    pub fn finished(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.role == Role::Done && self.pending.is_empty()
     }
 
     /// Reads from the client and returns the request once a full line is available. Subsequent reads only detect a
     /// detach or disconnect.
-    pub fn request(&mut self) -> Result<Option<Request>, Failure> {
+    pub fn read_request(&mut self) -> Result<Option<Request>, Failure> {
         let mut buffer = [0; 4096];
         loop {
             match self.stream.read(&mut buffer) {
@@ -159,7 +159,7 @@ impl Client {
     }
 
     /// Sends an output frame.
-    pub fn output(&mut self, kind: Kind, bytes: &[u8]) {
+    pub fn send_output(&mut self, kind: Kind, bytes: &[u8]) {
         self.pending.extend_from_slice(&header(kind, bytes));
         self.send(bytes);
     }

@@ -114,7 +114,7 @@ impl Server {
     }
 
     /// Reports the command's start result to its client, including the streams if requested.
-    pub(super) fn command_status(&mut self, index: usize) {
+    pub(super) fn report_command_status(&mut self, index: usize) {
         let command = &mut self.commands[index];
         let Some(result) = command.take_status() else { return };
         for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(command.pid)) {
@@ -129,13 +129,13 @@ impl Server {
         command.streams.input = None;
     }
 
-    pub(super) fn command_output(&mut self, index: usize, output: usize) {
+    pub(super) fn read_command_output(&mut self, index: usize, output: usize) {
         let command = &mut self.commands[index];
         let Some(count @ 1..) = command.read(output, &mut self.buffer[..]) else { return };
         if command.reader == Reader::Shim {
             let pid = command.pid;
             for client in self.clients.iter_mut().filter(|c| c.role == Role::Exec(pid)) {
-                client.output(Kind::Output, &self.buffer[..count]);
+                client.send_output(Kind::Output, &self.buffer[..count]);
             }
         }
     }
@@ -149,11 +149,11 @@ impl Server {
     }
 
     pub(super) fn handle_command_exit(&mut self, index: usize, status: &ExitStatus) {
-        self.command_status(index);
+        self.report_command_status(index);
         // Clients that read directly drain the pipe themselves.
         if self.commands[index].reader == Reader::Shim {
             for _ in 0..max_drain_reads(&self.commands[index].streams.outputs[0]) {
-                self.command_output(index, 0);
+                self.read_command_output(index, 0);
             }
         }
         let pid = self.commands[index].pid;

@@ -29,7 +29,7 @@ use crate::shim::status::exit;
 use crate::state::ExitStatus;
 
 /// Maximum number of active listeners. The container and each exec process have one.
-const MAX_FILTERS: usize = 1024;
+const MAX_LISTENERS: usize = 1024;
 
 /// Target of the `/proc/self/fd` link for a seccomp listener.
 const LISTENER_LINK: &str = "anon_inode:seccomp notify";
@@ -43,7 +43,7 @@ pub struct SeccompNotifier {
     /// Socket to which processes send their listener descriptor after loading a filter.
     pub registration: OwnedFd,
     inbox: OwnedFd,
-    filters: Vec<Listener>,
+    listeners: Vec<Listener>,
     pending_call: Option<PendingCall>,
     rate: RateLimiter,
 }
@@ -56,7 +56,7 @@ struct RateLimiter {
 
 impl RateLimiter {
     /// Records a call and returns whether it is within the limit.
-    fn allows(&mut self, now: Instant) -> bool {
+    fn try_acquire(&mut self, now: Instant) -> bool {
         if now.duration_since(self.window_start) >= Duration::from_secs(1) {
             *self = Self { window_start: now, calls: 0 };
         }
@@ -84,25 +84,25 @@ impl SeccompNotifier {
         let (registration, inbox) =
             socketpair(AddressFamily::Unix, SockType::Datagram, None, flags)?;
         let rate = RateLimiter { window_start: Instant::now(), calls: 0 };
-        Ok(Self { registration, inbox, filters: Vec::new(), pending_call: None, rate })
+        Ok(Self { registration, inbox, listeners: Vec::new(), pending_call: None, rate })
     }
 
     /// Returns the descriptors to poll: the inbox, followed by the listeners. Listeners are omitted while a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let filters = self.filters.iter().filter(|_| self.pending_call.is_none());
-        let filters = filters.map(|listener| &listener.fd);
-        std::iter::once(&self.inbox).chain(filters).map(AsFd::as_fd)
+        let listeners = self.listeners.iter().filter(|_| self.pending_call.is_none());
+        let listeners = listeners.map(|listener| &listener.fd);
+        std::iter::once(&self.inbox).chain(listeners).map(AsFd::as_fd)
     }
 
     /// Handles an event on the descriptor at `index` in [`Self::sources`].
     pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
-        match index.checked_sub(1).and_then(|index| self.filters.get_mut(index)) {
+        match index.checked_sub(1).and_then(|index| self.listeners.get_mut(index)) {
             None => self.register(),
             // The listener is polled again after the pending call completes.
             Some(_) if self.pending_call.is_some() => {}
             Some(listener) if events.contains(PollFlags::POLLIN) => match receive(&listener.fd) {
                 Ok(Some(call)) => {
-                    let charged = (!self.rate.allows(Instant::now())).then_some(container);
+                    let charged = (!self.rate.try_acquire(Instant::now())).then_some(container);
                     self.pending_call = handle_call(&listener.fd, &call, charged);
                 }
                 Ok(None) => {}
@@ -133,13 +133,13 @@ impl SeccompNotifier {
     /// Removes closed listeners. Must not be called between [`Self::sources`] and [`Self::handle_event`], which rely on
     /// stable indices.
     pub fn cleanup(&mut self) {
-        self.filters.retain(|listener| !listener.closed);
-        self.filters.truncate(MAX_FILTERS);
+        self.listeners.retain(|listener| !listener.closed);
+        self.listeners.truncate(MAX_LISTENERS);
     }
 
     fn register(&mut self) {
         let received = receive_descriptors(&self.inbox).into_iter().filter(is_listener);
-        self.filters.extend(received.map(|fd| Listener { fd, closed: false }));
+        self.listeners.extend(received.map(|fd| Listener { fd, closed: false }));
     }
 }
 
@@ -343,7 +343,7 @@ mod tests {
         });
         wait_for_input(&notifier.inbox);
         notifier.register();
-        let filter = &notifier.filters[0].fd;
+        let filter = &notifier.listeners[0].fd;
         wait_for_input(filter);
         let call = receive(filter).unwrap().unwrap();
         assert!(receive(filter).unwrap().is_none());
@@ -359,17 +359,17 @@ mod tests {
         let socket = notifier.registration.as_raw_fd();
         send_descriptors(socket, b"?", &[read.as_raw_fd()]).unwrap();
         notifier.register();
-        assert!(notifier.filters.is_empty());
+        assert!(notifier.listeners.is_empty());
     }
 
     #[test]
     fn rate_limit_resets_every_second() {
         let window_start = Instant::now();
         let mut rate = RateLimiter { window_start, calls: 0 };
-        let mut free = |millis| {
+        let mut allowed_at = |millis| {
             let now = window_start + Duration::from_millis(millis);
-            (0..100).filter(|_| rate.allows(now)).count()
+            (0..100).filter(|_| rate.try_acquire(now)).count()
         };
-        assert_eq!([free(0), free(999), free(1000)], [50, 0, 50]);
+        assert_eq!([allowed_at(0), allowed_at(999), allowed_at(1000)], [50, 0, 50]);
     }
 }

@@ -35,7 +35,7 @@ pub struct FirstProcess<'a> {
     pub secret_env: &'a [String],
     pub confinement: Confinement,
     /// The user namespace, if the container has one.
-    pub entry: Option<Entry>,
+    pub userns_entry: Option<Entry>,
     /// Status pipe for reporting failures. Closed on exec.
     pub status: RawFd,
     /// The shim connects to this socket to start the container.
@@ -52,7 +52,7 @@ impl FirstProcess<'_> {
         }
         let env = process::environment(self.plan, self.secret_env, self.user);
         self.or_fail(self.enter(filesystem, parent));
-        self.or_fail(self.command(&env));
+        self.or_fail(self.resolve_command(&env));
         if parent.notify().is_err() || self.start.accept().is_err() {
             return 1;
         }
@@ -93,13 +93,13 @@ impl FirstProcess<'_> {
         }
         let mut keep = vec![self.status, self.start.as_raw_fd(), parent.as_raw_fd()];
         keep.extend(self.confinement.notifier);
-        keep.extend(self.entry.as_ref().map(AsRawFd::as_raw_fd));
+        keep.extend(self.userns_entry.as_ref().map(AsRawFd::as_raw_fd));
         close_descriptors_except(&keep);
         process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
         self.plan.ulimits.iter().try_for_each(process::set_limit)?;
         // With a user namespace, the user is changed only after entering the namespace.
-        if self.entry.is_some() { User::root().apply() } else { self.user.apply() }?;
+        if self.userns_entry.is_some() { User::root().apply() } else { self.user.apply() }?;
         // Changing the user clears the effective capabilities, which the confinement still needs.
         capabilities::set(caps).map_err(|()| failure("failed to restore effective capabilities"))
     }
@@ -122,7 +122,7 @@ impl FirstProcess<'_> {
     }
 
     /// Returns the path of the command.
-    fn command(&self, env: &[String]) -> Result<PathBuf, Failure> {
+    fn resolve_command(&self, env: &[String]) -> Result<PathBuf, Failure> {
         let missing = || Failure { message: "no command specified".to_owned(), code: NOT_FOUND };
         process::find_executable(
             self.plan.args.first().ok_or_else(missing)?,
@@ -133,14 +133,14 @@ impl FirstProcess<'_> {
     /// Confines this process and returns the path of the command.
     fn confine(&self, env: &[String]) -> Result<PathBuf, Failure> {
         self.config.run_start_hooks(env).map_err(failure)?;
-        let Some(entry) = &self.entry else {
-            let path = self.command(env)?;
+        let Some(entry) = &self.userns_entry else {
+            let path = self.resolve_command(env)?;
             return self.confinement.apply(|| Ok(())).map(|()| path);
         };
         entry.enter()?;
         self.confinement.apply(|| entry.switch_user())?;
         // Only a process with the container's user can check which commands it may execute.
-        self.command(env)
+        self.resolve_command(env)
     }
 
     /// Executes the command. Returns only if that fails.

@@ -28,8 +28,8 @@ impl Channel {
 
     /// Blocks until the other process calls [`Self::notify`].
     pub fn wait(&self) -> Result<(), String> {
-        let read = (&self.0).read_exact(&mut [0]);
-        read.map_err(|_| "the container's process exited during setup".to_owned())
+        let result = (&self.0).read_exact(&mut [0]);
+        result.map_err(|_| "the container's process exited during setup".to_owned())
     }
 }
 

@@ -40,9 +40,9 @@ pub fn mount(plan: &Plan, run: &Path, mut input: impl BufRead) -> Result<Vec<Sec
     let dir = run.join("files");
     loop {
         let mut line = String::new();
-        let read =
+        let bytes_read =
             input.read_line(&mut line).map_err(|e| format!("failed to read secrets: {e}"))?;
-        if read == 0 {
+        if bytes_read == 0 {
             break;
         }
         if line.as_bytes() == CANCEL_MARKER {
@@ -77,7 +77,7 @@ fn write(path: &Path, header: &FileHeader, data: &[u8]) -> std::io::Result<()> {
     file.set_permissions(Permissions::from_mode(header.mode & 0o7777))
 }
 
-fn flags() -> MsFlags {
+fn tmpfs_flags() -> MsFlags {
     MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC
 }
 
@@ -85,7 +85,7 @@ fn mount_tmpfs(dir: &Path) -> Result<(), String> {
     fs::create_dir_all(dir)
         .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
     let mount =
-        |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), flags(), Some(options));
+        |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), tmpfs_flags(), Some(options));
     // `noswap` requires Linux 6.4.
     mount("mode=0700,noswap")
         .or_else(|_| mount("mode=0700"))
@@ -93,7 +93,7 @@ fn mount_tmpfs(dir: &Path) -> Result<(), String> {
 }
 
 fn remount_read_only(dir: &Path) -> Result<(), String> {
-    let flags = flags() | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+    let flags = tmpfs_flags() | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
     sys_mount(None::<&str>, dir, None::<&str>, flags, None::<&str>)
         .map_err(|e| format!("failed to remount secrets read-only: {e}"))
 }

@@ -78,7 +78,7 @@ async fn start_manager(dir: &Path, identity: Identity) -> (Manager, View) {
         advertise_addr: "127.0.0.1:1".into(),
         data_keys: DATA_KEY.into(),
         clock: Clock::system(),
-        book: crate::raft::address_book::AddressBook::default(),
+        address_book: crate::raft::address_book::AddressBook::default(),
         storage: None,
     };
     let manager = Manager::start(config, Mode::Restart { remotes: vec![] }).await.unwrap();

@@ -22,7 +22,7 @@ pub async fn rotate(
         ("", _) => {
             return Err(ApiError::Invalid("a CA key requires the matching CA certificate".into()));
         }
-        (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid)?),
+        (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid_error)?),
     };
     let cluster = context
         .update_object::<Cluster>(NAME, |tx| {
@@ -30,7 +30,7 @@ pub async fn rotate(
             let id = cluster.id.clone();
             let new = match &provided {
                 Some(root) => root.clone(),
-                None => Root::generate(&id, now).map_err(internal)?,
+                None => Root::generate(&id, now).map_err(internal_error)?,
             };
             root_rotation::start(&mut cluster, &new, now)?;
             context.expect_version(tx.view(), &mut cluster, request.version);
@@ -41,10 +41,10 @@ pub async fn rotate(
     Ok(RotateRootCaResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
 }
 
-fn invalid(error: swarm_ca::CaError) -> ApiError {
+fn invalid_error(error: swarm_ca::CaError) -> ApiError {
     ApiError::Invalid(error.to_string())
 }
 
-fn internal(error: swarm_ca::CaError) -> ApiError {
+fn internal_error(error: swarm_ca::CaError) -> ApiError {
     ApiError::Internal(error.to_string())
 }

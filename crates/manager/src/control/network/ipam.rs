@@ -215,7 +215,7 @@ pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiEr
 pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
     for service in view.services_using_network(&network.id) {
         if let Some((other, subnet, other_subnet)) =
-            find_overlap(network, networks_of(view, service))
+            find_overlap(network, service_networks(view, service))
         {
             return Err(ApiError::Conflict(format!(
                 "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
@@ -258,7 +258,7 @@ pub fn check_shared_overlap(view: &View, network: &Network) -> Result<(), ApiErr
     Ok(())
 }
 
-fn networks_of<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Network> {
+fn service_networks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Network> {
     let targets = service.networks().iter().map(|n| n.target.as_str());
     targets.filter(|id| !name::is_node_network(id)).filter_map(|id| view.get::<Network>(id))
 }

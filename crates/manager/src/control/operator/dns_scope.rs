@@ -11,8 +11,8 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::Transaction;
 
-use super::ownership::stack_of;
-use super::restricted;
+use super::ownership::stack_name;
+use super::restricted_client;
 use super::update::only_scales_or_restarts;
 use crate::error::ApiError;
 
@@ -23,19 +23,19 @@ type Name = (String, String);
 pub fn refresh(client: Option<&ApiClient>, before: Option<&Service>, after: &mut Service) {
     let old_spec = before.and_then(|before| before.spec.as_ref());
     let Some(spec) = &after.spec else { return };
-    if restricted(client).is_some() {
+    if restricted_client(client).is_some() {
         if !old_spec.is_some_and(|old_spec| only_scales_or_restarts(old_spec, spec)) {
             let granted = before.map(granted_names).unwrap_or_default();
-            after.dns_scope = Some(scope(after, granted));
+            after.dns_scope = Some(build_scope(after, granted));
         }
     } else if let Some(before) = before.filter(|before| before.dns_scope.is_some()) {
         // A name from an earlier revision may be an operator's, so a rollback adds no grants.
         let history = before.history.iter().filter_map(|revision| revision.spec.as_ref());
         let earlier = history.chain(old_spec).chain(&before.previous_spec);
         let (earlier, mut granted): (BTreeSet<Name>, _) =
-            (earlier.flat_map(declared).collect(), granted_names(before));
-        granted.extend(declared(spec).filter(|name| !earlier.contains(name)));
-        after.dns_scope = Some(scope(after, granted));
+            (earlier.flat_map(declared_names).collect(), granted_names(before));
+        granted.extend(declared_names(spec).filter(|name| !earlier.contains(name)));
+        after.dns_scope = Some(build_scope(after, granted));
     }
 }
 
@@ -45,13 +45,13 @@ pub fn restrict_task(
     tx: &mut Transaction,
     task: &mut Task,
 ) -> Result<(), ApiError> {
-    if restricted(client).is_none() {
+    if restricted_client(client).is_none() {
         return Ok(());
     }
     task.dns_scoped = true;
     let service = tx.view().get::<Service>(&task.service_id);
     if let Some(service) = service.filter(|service| service.dns_scope.is_none()) {
-        let dns_scope = Some(scope(service, granted_names(service)));
+        let dns_scope = Some(build_scope(service, granted_names(service)));
         let scoped = Service { dns_scope, ..service.clone() };
         tx.update(scoped)?;
     }
@@ -64,15 +64,15 @@ fn granted_names(service: &Service) -> BTreeSet<Name> {
         Some(scope) => {
             scope.granted.iter().map(|g| (g.network_id.clone(), g.name.clone())).collect()
         }
-        None => service.spec.iter().flat_map(declared).collect(),
+        None => service.spec.iter().flat_map(declared_names).collect(),
     }
 }
 
 /// Builds the scope of a service. Names of the previous spec are kept, for an automatic rollback.
-fn scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
+fn build_scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
     let specs = service.spec.iter().chain(&service.previous_spec);
-    let names: BTreeSet<Name> = specs.flat_map(declared).collect();
-    let stack = stack_of(service);
+    let names: BTreeSet<Name> = specs.flat_map(declared_names).collect();
+    let stack = stack_name(service);
     // `shop_db_pg` could be a name of a later stack `shop_db`. Service names are protected against
     // that when the stack is created; aliases are exported only if they are unambiguous.
     let is_owned = |name: &&String| {
@@ -89,7 +89,7 @@ fn scope(service: &Service, granted: BTreeSet<Name>) -> DnsScope {
 }
 
 /// Returns the service name, aliases and literal hostname that a spec declares on each of its networks.
-fn declared(spec: &ServiceSpec) -> impl Iterator<Item = Name> {
+fn declared_names(spec: &ServiceSpec) -> impl Iterator<Item = Name> {
     let hostname = spec.container().map(|container| container.hostname.as_str());
     let hostname = hostname.filter(|name| !name.is_empty() && !name.contains("{{"));
     spec.networks().iter().flat_map(move |network| {
@@ -132,7 +132,7 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
     for other in tx.view().all::<Service>().filter(|s| any_scoped || s.dns_scope.is_some()) {
         for name in exported_names(other) {
             let conflicts = |service: &&&Service| {
-                stack_of(**service) != stack_of(other)
+                stack_name(**service) != stack_name(other)
                     && (owns(service, &name) || owns(other, &name))
             };
             if let Some(service) = added.get(&name).into_iter().flatten().find(conflicts) {

@@ -11,13 +11,13 @@ use swarm_raft_store::{Transaction, View};
 use crate::error::ApiError;
 
 /// Returns the object's stack name, or an empty string if it has none.
-pub fn stack_of<T: Stored>(object: &T) -> &str {
+pub fn stack_name<T: Stored>(object: &T) -> &str {
     let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
     stack.map_or("", String::as_str)
 }
 
 /// Returns the stacks that are assigned to operators.
-pub fn assigned(cluster: Option<&Cluster>) -> BTreeSet<&str> {
+pub fn assigned_stacks(cluster: Option<&Cluster>) -> BTreeSet<&str> {
     let clients = cluster.into_iter().flat_map(|cluster| &cluster.api_clients);
     clients.flat_map(|client| &client.stacks).map(String::as_str).collect()
 }
@@ -39,7 +39,7 @@ struct Member<'a> {
 
 impl<'a> Member<'a> {
     fn from_object<T: Stored>(object: &'a T) -> Self {
-        Self { id: object.id(), stack: stack_of(object), noun: T::NOUN, name: object.name() }
+        Self { id: object.id(), stack: stack_name(object), noun: T::NOUN, name: object.name() }
     }
 
     /// Returns all services, networks, secrets, configs and mounted volumes.
@@ -64,13 +64,13 @@ pub struct Stacks<'a>(BTreeSet<&'a str>);
 
 impl<'a> Stacks<'a> {
     pub fn from_view(view: &'a View) -> Self {
-        let mut stacks = assigned(view.cluster());
+        let mut stacks = assigned_stacks(view.cluster());
         let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
         stacks.extend(quotas.map(String::as_str));
-        stacks.extend(view.all::<Service>().map(stack_of));
-        stacks.extend(view.all::<Network>().map(stack_of));
-        stacks.extend(view.all::<Secret>().map(stack_of));
-        stacks.extend(view.all::<Config>().map(stack_of));
+        stacks.extend(view.all::<Service>().map(stack_name));
+        stacks.extend(view.all::<Network>().map(stack_name));
+        stacks.extend(view.all::<Secret>().map(stack_name));
+        stacks.extend(view.all::<Config>().map(stack_name));
         stacks.remove("");
         Self(stacks)
     }
@@ -84,7 +84,7 @@ impl<'a> Stacks<'a> {
 
     /// Rejects an object if its stack does not own its name.
     pub fn check_name<T: Stored>(&self, view: &View, object: &T) -> Result<(), ApiError> {
-        let (noun, name, stack) = (T::NOUN, object.name(), stack_of(object));
+        let (noun, name, stack) = (T::NOUN, object.name(), stack_name(object));
         let deny = |reason: String| Err(ApiError::Denied(format!("{noun} {name}: {reason}")));
         if stack.is_empty() {
             if is_reserved(view, name) {
@@ -120,12 +120,12 @@ fn is_reserved(view: &View, name: &str) -> bool {
 /// would adopt a secret or volume created by the enclosing stack.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
-    let assigned_now = assigned(view.cluster());
+    let assigned_now = assigned_stacks(view.cluster());
     if assigned_now.is_empty() {
         return Ok(());
     }
     let cluster_before = tx.changes::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
-    let assigned_before = assigned(cluster_before);
+    let assigned_before = assigned_stacks(cluster_before);
     let objects = added_to_stack::<Service>(tx).chain(added_to_stack::<Network>(tx));
     let entered: BTreeMap<&str, &str> =
         objects.chain(added_to_stack::<Secret>(tx)).chain(added_to_stack::<Config>(tx)).collect();
@@ -155,8 +155,8 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
 /// Returns the ID and stack of each object that the transaction added to a stack.
 fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
     tx.changes::<T>().filter_map(|(before, after)| {
-        let after = after.filter(|after| before.map(stack_of) != Some(stack_of(*after)))?;
-        Some((after.id(), stack_of(after)))
+        let after = after.filter(|after| before.map(stack_name) != Some(stack_name(*after)))?;
+        Some((after.id(), stack_name(after)))
     })
 }
 

@@ -10,8 +10,8 @@ use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 
-use super::ownership::{assigned, stack_of};
-use super::usage::{Metered, Usage, is_lingering, of_task};
+use super::ownership::{assigned_stacks, stack_name};
+use super::usage::{Metered, Usage, is_lingering, task_usage};
 use crate::error::ApiError;
 
 /// The key of the shared quota, and of the default for all stacks.
@@ -33,7 +33,7 @@ struct Quotas<'a> {
 
 impl<'a> Quotas<'a> {
     fn from_view(view: &'a View) -> Self {
-        let mut keys = assigned(view.cluster());
+        let mut keys = assigned_stacks(view.cluster());
         let configured = view.cluster().into_iter().flat_map(|c| c.stack_quotas.keys());
         keys.extend(configured.map(String::as_str).chain([SHARED]));
         Self { view, keys }
@@ -51,7 +51,7 @@ impl<'a> Quotas<'a> {
 
     fn add<'o, T: Metered>(&self, totals: &mut Totals<'a>, objects: impl Iterator<Item = &'o T>) {
         for object in objects {
-            totals.entry(self.key(stack_of(object))).or_default().add(object.usage(self.view));
+            totals.entry(self.key(stack_name(object))).or_default().add(object.usage(self.view));
         }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Quotas<'a> {
         let mut totals = Totals::new();
         for task in self.view.all::<Task>().filter(|task| is_lingering(self.view, task)) {
             let key = self.key(stack::namespace(task.service_annotations.as_ref()));
-            totals.entry(key).or_default().add(of_task(task.spec.as_deref()));
+            totals.entry(key).or_default().add(task_usage(task.spec.as_deref()));
         }
         totals
     }
@@ -79,7 +79,7 @@ impl<'a> Quotas<'a> {
     }
 
     /// Adds the usage of the written objects before and after the transaction.
-    fn add_written<T: Metered>(&self, tx: &Transaction, (old, new): &mut (Totals<'a>, Totals<'a>)) {
+    fn add_changes<T: Metered>(&self, tx: &Transaction, (old, new): &mut (Totals<'a>, Totals<'a>)) {
         self.add(old, tx.changes::<T>().filter_map(|(before, _)| before));
         self.add(new, tx.changes::<T>().filter_map(|(_, after)| after));
     }
@@ -89,19 +89,19 @@ impl<'a> Quotas<'a> {
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     let quotas = Quotas::from_view(tx.view());
     check_subnets(&quotas, tx)?;
-    let mut written = (Totals::new(), Totals::new());
-    quotas.add_written::<Service>(tx, &mut written);
-    quotas.add_written::<Network>(tx, &mut written);
-    quotas.add_written::<Secret>(tx, &mut written);
-    quotas.add_written::<Config>(tx, &mut written);
+    let mut changed_usage = (Totals::new(), Totals::new());
+    quotas.add_changes::<Service>(tx, &mut changed_usage);
+    quotas.add_changes::<Network>(tx, &mut changed_usage);
+    quotas.add_changes::<Secret>(tx, &mut changed_usage);
+    quotas.add_changes::<Config>(tx, &mut changed_usage);
     // Replacing tasks can increase the number of tasks that are still stopping.
     let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
     });
     let lingering = if replaces_tasks { quotas.lingering() } else { Totals::new() };
     let mut totals = None;
-    for (key, after) in written.1 {
-        let before = written.0.get(key).copied().unwrap_or_default();
+    for (key, after) in changed_usage.1 {
+        let before = changed_usage.0.get(key).copied().unwrap_or_default();
         for resource in Resource::ALL {
             let limit = quotas.limit(key, resource);
             let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
@@ -109,14 +109,14 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
             let requires_limits =
                 quotas.configured(key).get(resource).is_some_and(|l| l != UNLIMITED);
             if requires_limits && unlimited(after) > unlimited(before) {
-                return Err(missing_limit(key, resource));
+                return Err(missing_limit_error(key, resource));
             }
             let accumulates = lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
             if accumulates || after.amount(resource) > before.amount(resource) {
                 let totals = totals.get_or_insert_with(|| quotas.totals());
                 let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
                 if total > limit {
-                    return Err(exceeded(key, resource, total, limit));
+                    return Err(exceeded_error(key, resource, total, limit));
                 }
             }
         }
@@ -128,8 +128,8 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
 fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> {
     for (before, after) in tx.changes::<Network>() {
         let Some(after) = after else { continue };
-        let key = quotas.key(stack_of(after));
-        let has_key = |network: &&Network| quotas.key(stack_of(*network)) == key;
+        let key = quotas.key(stack_name(after));
+        let has_key = |network: &&Network| quotas.key(stack_name(*network)) == key;
         if subnet_blocks(after) <= before.filter(has_key).map_or(0, subnet_blocks) {
             continue;
         }
@@ -161,7 +161,7 @@ fn describe(key: &str) -> String {
     }
 }
 
-fn exceeded(key: &str, resource: Resource, total: u64, limit: u64) -> ApiError {
+fn exceeded_error(key: &str, resource: Resource, total: u64, limit: u64) -> ApiError {
     let (name, total, limit) = (resource.name(), resource.format(total), resource.format(limit));
     ApiError::Denied(format!(
         "{} would be exceeded: {name} {total}, limit {limit}; an admin can raise it with 'swarmctl \
@@ -170,7 +170,7 @@ fn exceeded(key: &str, resource: Resource, total: u64, limit: u64) -> ApiError {
     ))
 }
 
-fn missing_limit(key: &str, resource: Resource) -> ApiError {
+fn missing_limit_error(key: &str, resource: Resource) -> ApiError {
     let (quota, name) = (describe(key), resource.name());
     ApiError::Denied(format!("{quota} limits {name}: set a limit for {name} on each service"))
 }

@@ -4,7 +4,7 @@ use swarm_api::grant::Grant;
 use swarm_api::object::Stored;
 use swarm_api::*;
 
-use super::ownership::{literal_prefix, named_volumes, stack_of};
+use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
 use super::{Operator, admin_only, check_access, out_of_scope};
 use crate::error::ApiError;
@@ -35,7 +35,7 @@ impl Operator<'_> {
         self.check_grants(old_spec, spec)?;
         self.check_ports(before, after)?;
         let is_redefined =
-            changes_tasks(old_spec, spec) || before.map(stack_of) != Some(stack_of(after));
+            changes_tasks(old_spec, spec) || before.map(stack_name) != Some(stack_name(after));
         if is_redefined {
             self.check_references(spec)?;
         }
@@ -55,7 +55,7 @@ impl Operator<'_> {
     /// Returns the host access of a service or of its remaining tasks. During an update, tasks
     /// of an earlier spec are restarted with the service's current labels.
     fn host_access(&self, service: &Service) -> Option<String> {
-        let tasks = self.view.tasks_of_service(&service.id);
+        let tasks = self.view.tasks_by_service(&service.id);
         let mut tasks: Vec<&Task> = tasks.filter(|t| t.should_run() || !t.is_terminal()).collect();
         tasks.dedup_by_key(|task| task.spec_version);
         let earlier = tasks.into_iter().filter_map(|task| task.spec.as_deref());
@@ -106,7 +106,7 @@ impl Operator<'_> {
 
     /// Networks without a stack are shared by all stacks. Predefined networks have no object.
     fn check_network_use(&self, id: &str) -> Result<(), ApiError> {
-        let is_shared = |n: &&Network| stack_of(*n).is_empty() && !stack::is_system(n.labels());
+        let is_shared = |n: &&Network| stack_name(*n).is_empty() && !stack::is_system(n.labels());
         let owned = self.view.get::<Network>(id).filter(|network| !is_shared(network));
         owned.map_or(Ok(()), |network| check_access(self.client, network))
     }

@@ -3,7 +3,7 @@
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 
-use super::restricted;
+use super::restricted_client;
 use crate::error::ApiError;
 
 /// Whether an update only scales or restarts the service. This is the complete list of changes
@@ -34,7 +34,7 @@ pub fn require_private_userns(
     before: Option<&ServiceSpec>,
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
-    if restricted(client).is_none() || !changes_tasks(before, spec) {
+    if restricted_client(client).is_none() || !changes_tasks(before, spec) {
         return Ok(());
     }
     let name = spec.name().to_owned();

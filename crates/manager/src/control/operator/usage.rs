@@ -10,7 +10,7 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 /// Tasks with a longer stop grace period count until they have exited.
-const FREE_STOP_GRACE: Duration = Duration::from_secs(60);
+const MAX_UNMETERED_STOP_GRACE: Duration = Duration::from_secs(60);
 
 /// Amounts of the quota's resources. Sums saturate.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,7 +43,7 @@ impl Usage {
         }
     }
 
-    fn of_object(spec: Option<&impl Message>) -> Self {
+    fn from_spec(spec: Option<&impl Message>) -> Self {
         let size_bytes = spec.map(|spec| spec.encoded_len() as u64);
         let amounts = StackQuota { objects: Some(1), size_bytes, ..StackQuota::default() };
         Self { amounts, ..Self::default() }
@@ -58,39 +58,39 @@ pub trait Metered: object::Stored {
 
 impl Metered for Secret {
     fn usage(&self, _: &View) -> Usage {
-        Usage::of_object(self.spec.as_ref())
+        Usage::from_spec(self.spec.as_ref())
     }
 }
 
 impl Metered for Config {
     fn usage(&self, _: &View) -> Usage {
-        Usage::of_object(self.spec.as_ref())
+        Usage::from_spec(self.spec.as_ref())
     }
 }
 
 impl Metered for Network {
     fn usage(&self, _: &View) -> Usage {
-        if self.pending_delete { Usage::default() } else { Usage::of_object(self.spec.as_ref()) }
+        if self.pending_delete { Usage::default() } else { Usage::from_spec(self.spec.as_ref()) }
     }
 }
 
 impl Metered for Service {
     fn usage(&self, view: &View) -> Usage {
         let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
-        let specs = self.spec.iter().chain(previous).map(|spec| of_spec(view, spec));
+        let specs = self.spec.iter().chain(previous).map(|spec| spec_usage(view, spec));
         let peak = specs.fold(Usage::default(), |peak, usage| peak.combine(usage, u64::max));
         // A slow or paused update leaves tasks with the larger limits of an earlier spec.
-        let mut current = self.spec.as_ref().map(|spec| of_spec(view, spec)).unwrap_or_default();
-        let per_task = of_task(self.task_spec());
-        for task in view.tasks_of_service(&self.id).filter(|t| t.should_run() && !t.is_terminal()) {
-            current.add(of_task(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
+        let mut current = self.spec.as_ref().map(|spec| spec_usage(view, spec)).unwrap_or_default();
+        let per_task = task_usage(self.task_spec());
+        for task in view.tasks_by_service(&self.id).filter(|t| t.should_run() && !t.is_terminal()) {
+            current.add(task_usage(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
         }
         peak.combine(current, u64::max)
     }
 }
 
 /// Returns the usage of one task.
-pub fn of_task(spec: Option<&TaskSpec>) -> Usage {
+pub fn task_usage(spec: Option<&TaskSpec>) -> Usage {
     let resources = spec.and_then(|spec| spec.resources.as_ref());
     let largest = |field: fn(&Resources) -> i64| {
         let amounts = resources.into_iter().flat_map(|r| r.limits.iter().chain(&r.reservations));
@@ -108,7 +108,7 @@ pub fn of_task(spec: Option<&TaskSpec>) -> Usage {
 /// Returns whether a task that is no longer counted by its service can keep running for a long time.
 pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
-    grace.is_some_and(|grace| time::to_std(grace) > FREE_STOP_GRACE)
+    grace.is_some_and(|grace| time::to_std(grace) > MAX_UNMETERED_STOP_GRACE)
         && task.is_on_node()
         && !task.should_run()
         && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
@@ -122,10 +122,10 @@ fn may_roll_back(view: &View, service: &Service) -> bool {
         && (service.update_state() == UpdateState::Updating
             || service.spec_version != service.previous_spec_version
                 && service.update_status.is_none()
-            || view.tasks_of_service(&service.id).any(is_outdated))
+            || view.tasks_by_service(&service.id).any(is_outdated))
 }
 
-fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
+fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
     let nodes = view.count::<Node>().max(1) as u64;
     // Completed job tasks remain in the store but use no CPU or memory.
     let (tasks, running) = match spec.mode() {
@@ -145,7 +145,7 @@ fn of_spec(view: &View, spec: &ServiceSpec) -> Usage {
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
-    let per_task = of_task(spec.task.as_ref());
+    let per_task = task_usage(spec.task.as_ref());
     let total = |resource: Resource| Some(per_task.amount(resource).saturating_mul(running));
     let unlimited = |limit: i64| Some(if limit > 0 { 0 } else { running });
     Usage {

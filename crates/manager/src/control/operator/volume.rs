@@ -8,7 +8,7 @@ use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_of};
+use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_name};
 use super::{Operator, admin_only, out_of_scope};
 use crate::error::ApiError;
 
@@ -21,7 +21,7 @@ impl Operator<'_> {
         mount: &Mount,
         is_new: bool,
     ) -> Result<(), ApiError> {
-        let (stack, source) = (stack_of(service), mount.source.as_str());
+        let (stack, source) = (stack_name(service), mount.source.as_str());
         if stack.is_empty() {
             let reason = format!("volume {source} belongs to no stack");
             return Err(admin_only(self.client, &reason));
@@ -59,7 +59,7 @@ impl<'a> ProtectedVolumes<'a> {
     fn new(client: &ApiClient, view: &'a View) -> Self {
         let mut volumes = Self::default();
         for service in view.all::<Service>() {
-            let stack = stack_of(service);
+            let stack = stack_name(service);
             let is_foreign =
                 stack.is_empty() || !client.may_change(stack) || stack::is_system(service.labels());
             let index = if is_foreign {

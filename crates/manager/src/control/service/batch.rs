@@ -7,7 +7,7 @@ use swarm_api::{ApiClient, Service};
 use swarm_raft_store::View;
 
 use super::validate;
-use crate::control::operator::restricted;
+use crate::control::operator::restricted_client;
 use crate::error::ApiError;
 
 /// Maximum number of changes per operator request.
@@ -17,7 +17,7 @@ const MAX_LIST_ENTRIES: usize = 20_000;
 
 /// Rejects an operator's request with too many changes.
 pub fn check_count(client: Option<&ApiClient>, changes: usize) -> Result<(), ApiError> {
-    if changes > MAX_CHANGES && restricted(client).is_some() {
+    if changes > MAX_CHANGES && restricted_client(client).is_some() {
         return Err(ApiError::Invalid(format!(
             "the request has {changes} changes; an operator may send at most {MAX_CHANGES} per \
              request"
@@ -36,7 +36,11 @@ pub struct Batch {
 impl Batch {
     /// Starts a transaction of `client`. Admins have no limits.
     pub fn new(client: Option<&ApiClient>) -> Self {
-        Self { is_limited: restricted(client).is_some(), ids: BTreeSet::new(), list_entries: 0 }
+        Self {
+            is_limited: restricted_client(client).is_some(),
+            ids: BTreeSet::new(),
+            list_entries: 0,
+        }
     }
 
     /// Counts the service `id` after it was written. Fails if it was written before, or the batch is too large.

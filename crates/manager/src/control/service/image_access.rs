@@ -55,7 +55,7 @@ fn restrict(
     if stored.is_some_and(|stored| images(stored).any(|existing| existing == image)) {
         return Ok(());
     }
-    let rule = rule(view)?;
+    let rule = image_rule(view)?;
     let access = rule.access(operator, &parsed);
     let is_foreign = access == ImageAccess::Registry && rule.is_in_cluster_registry(&parsed);
     if is_foreign && !is_same_repository {
@@ -70,7 +70,7 @@ fn restrict(
     Ok(())
 }
 
-fn rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
+fn image_rule(view: &View) -> Result<ImageRule<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
     Ok(ImageRule {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),

@@ -33,7 +33,7 @@ impl<'p> PublishedPorts<'p> {
 }
 
 /// Returns the purpose for which the node's daemon listens on `port`, if it reports that it does.
-fn daemon_use(node: &Node, port: &PortConfig) -> Option<&'static str> {
+fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
     let description = node.description.as_ref().filter(|_| port.protocol() == Protocol::Tcp)?;
     let listen = description.listen_addr.parse::<SocketAddr>();
     if listen.is_ok_and(|addr| u32::from(addr.port()) == port.published) {
@@ -55,7 +55,9 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
             let message = format!("port {number}/udp cannot be published: overlay networks use it");
             return Err(ApiError::Conflict(message));
         }
-        if let Some((node, usage)) = managers.iter().find_map(|n| Some((n, daemon_use(n, port)?))) {
+        if let Some((node, usage)) =
+            managers.iter().find_map(|n| Some((n, daemon_port_purpose(n, port)?)))
+        {
             return Err(ApiError::Conflict(format!(
                 "port {number}/tcp cannot be published: node {} uses it for {usage}",
                 node.hostname()
@@ -82,7 +84,7 @@ pub fn warnings(view: &View, service: &Service) -> Option<String> {
             "node {} uses port {}/tcp for {}: these connections may reach the service instead",
             node.hostname(),
             port.published,
-            daemon_use(node, port)?
+            daemon_port_purpose(node, port)?
         ))
     })
 }

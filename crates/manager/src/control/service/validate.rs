@@ -47,7 +47,7 @@ pub fn service(mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
 }
 
 /// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are a few kilobytes.
-const MAX_REGISTRY_AUTH: usize = 16 << 10;
+const MAX_REGISTRY_AUTH_BYTES: usize = 16 << 10;
 
 /// Validates registry credentials to be stored with a service.
 pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError> {
@@ -56,10 +56,11 @@ pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError>
         return Err(invalid("registry credentials must specify a registry"));
     }
     let fields = [&auth.registry, &auth.username, &auth.password, &auth.identity_token];
-    if let Some(len) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH) {
+    if let Some(len) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH_BYTES)
+    {
         return Err(invalid(format!(
             "a registry credential field is {len} bytes, which exceeds the limit of \
-             {MAX_REGISTRY_AUTH}"
+             {MAX_REGISTRY_AUTH_BYTES}"
         )));
     }
     Ok(())

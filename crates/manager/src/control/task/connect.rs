@@ -47,7 +47,8 @@ pub async fn connect(
         tx.update(connected.task)?;
         Ok((task_id, network.id.clone()))
     });
-    let (task, network_id) = outcome(context, commit.await?, (&request.task, &request.network))?;
+    let (task, network_id) =
+        load_result(context, commit.await?, (&request.task, &request.network))?;
     Ok(ConnectTaskResponse { task: Some(task), network_id })
 }
 
@@ -77,17 +78,18 @@ pub async fn disconnect(
         tx.update(task.clone())?;
         Ok((task.id, network.id))
     });
-    let (task, network_id) = outcome(context, commit.await?, (&request.task, &request.network))?;
+    let (task, network_id) =
+        load_result(context, commit.await?, (&request.task, &request.network))?;
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
 /// Returns the updated task and the network ID, even if an earlier attempt of the request committed the change.
-fn outcome(
+fn load_result(
     context: &ControlContext,
-    written: Option<(String, String)>,
+    committed: Option<(String, String)>,
     (task, network): (&str, &str),
 ) -> Result<(Task, String), ApiError> {
-    match written {
+    match committed {
         Some((task_id, network_id)) => Ok((context.read_back(&task_id)?, network_id)),
         None => {
             let view = context.store.view();

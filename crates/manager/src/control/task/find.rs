@@ -23,7 +23,7 @@ pub fn service_or_task<'v>(
             _ => t.slot == 0 && (t.node_id == slot || owns_hostname(view, &t.node_id, slot)),
         };
         let sort_key = |t: &&Task| (is_live(t), t.created_index(), t.id.clone());
-        let task = view.tasks_of_service(&service.id).filter(in_slot).max_by_key(sort_key);
+        let task = view.tasks_by_service(&service.id).filter(in_slot).max_by_key(sort_key);
         return Ok((service, Some(task.ok_or_else(not_found)?)));
     }
     match view.resolve::<Service>(reference) {

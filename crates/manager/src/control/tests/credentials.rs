@@ -6,16 +6,16 @@ use super::services::{create_service, spec, update_request};
 use super::*;
 use crate::control::redact;
 
-const PASSWORD: &str = "username=u,password=hunter2";
+const CREDENTIALS: &str = "username=u,password=hunter2";
 
-fn container_of(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.task.as_mut().unwrap().container.as_mut().unwrap()
 }
 
-fn with_share(name: &str) -> ServiceSpec {
-    let options = [("type", "cifs"), ("device", "//server/share"), ("o", PASSWORD)];
+fn spec_with_cifs_volume(name: &str) -> ServiceSpec {
+    let options = [("type", "cifs"), ("device", "//server/share"), ("o", CREDENTIALS)];
     let mut spec = spec(name);
-    container_of(&mut spec).mounts.push(Mount {
+    container_mut(&mut spec).mounts.push(Mount {
         r#type: mount::Type::Volume.into(),
         source: "share".into(),
         target: "/share".into(),
@@ -32,12 +32,12 @@ fn client(role: ClientRole) -> ApiClient {
 #[tokio::test]
 async fn only_admins_can_read_volume_credentials() {
     let context = context().await;
-    let created = create_service(&context, with_share("web")).await.unwrap();
-    let mut changed = with_share("web");
-    container_of(&mut changed).image = "nginx:2".into();
+    let created = create_service(&context, spec_with_cifs_volume("web")).await.unwrap();
+    let mut changed = spec_with_cifs_volume("web");
+    container_mut(&mut changed).image = "nginx:2".into();
     let service =
         service::update(&context, update_request(&created, changed)).await.unwrap().service;
-    let task = Task { spec: with_share("web").task.map(Into::into), ..Task::default() };
+    let task = Task { spec: spec_with_cifs_volume("web").task.map(Into::into), ..Task::default() };
     for role in [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin] {
         let (service, tasks) = (service.clone(), vec![task.clone()]);
         let objects = [service.clone().unwrap().into_object(), task.clone().into_object()];
@@ -53,12 +53,12 @@ async fn only_admins_can_read_volume_credentials() {
 #[tokio::test]
 async fn restores_redacted_credentials_only_for_same_mount() {
     let context = context().await;
-    let mut service = create_service(&context, with_share("web")).await.unwrap();
+    let mut service = create_service(&context, spec_with_cifs_volume("web")).await.unwrap();
     volume_credentials::redact_service(&mut service);
     let redacted = service.spec.clone().unwrap();
 
     let mut redirected = redacted.clone();
-    let options = &mut container_of(&mut redirected).mounts[0].volume_driver_opts;
+    let options = &mut container_mut(&mut redirected).mounts[0].volume_driver_opts;
     options.insert("device".into(), "//attacker/share".into());
     let error = service::update(&context, update_request(&service, redirected)).await.unwrap_err();
     assert!(error.to_string().contains("contain <redacted>"), "{error}");
@@ -68,7 +68,7 @@ async fn restores_redacted_credentials_only_for_same_mount() {
 
     let updated = service::update(&context, update_request(&service, redacted)).await.unwrap();
     let mut stored = updated.service.unwrap().spec.unwrap();
-    assert_eq!(container_of(&mut stored).mounts[0].volume_driver_opts["o"], PASSWORD);
+    assert_eq!(container_mut(&mut stored).mounts[0].volume_driver_opts["o"], CREDENTIALS);
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn rejects_excessive_total_config_size() {
             ..ConfigReference::default()
         };
         let mut spec = spec(name);
-        container_of(&mut spec).configs = (0..count).map(reference).collect();
+        container_mut(&mut spec).configs = (0..count).map(reference).collect();
         spec
     };
     create_service(&context, with_references("few", 16)).await.unwrap();

@@ -4,7 +4,7 @@ use super::services::{create_service, spec, update_request};
 use super::*;
 
 /// Stores a node with the given feature level.
-async fn add(context: &ControlContext, id: &str, role: NodeRole, feature_level: u32) {
+async fn add_node(context: &ControlContext, id: &str, role: NodeRole, feature_level: u32) {
     let engine = EngineDescription { version: "0.9".into(), ..EngineDescription::default() };
     let description = NodeDescription {
         hostname: id.into(),
@@ -22,7 +22,7 @@ async fn add(context: &ControlContext, id: &str, role: NodeRole, feature_level: 
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
 }
 
-fn private(name: &str) -> ServiceSpec {
+fn private_userns_spec(name: &str) -> ServiceSpec {
     let mut spec = spec(name);
     let container = spec.task.as_mut().and_then(|task| task.container.as_mut()).unwrap();
     container.set_userns(Userns::Private);
@@ -32,16 +32,17 @@ fn private(name: &str) -> ServiceSpec {
 #[tokio::test]
 async fn rejects_features_unsupported_by_older_manager() {
     let context = context().await;
-    add(&context, "m1", NodeRole::Manager, feature_gate::CURRENT_LEVEL).await;
-    add(&context, "w1", NodeRole::Worker, 0).await;
-    create_service(&context, private("early")).await.unwrap();
-    add(&context, "m2", NodeRole::Manager, 0).await;
+    add_node(&context, "m1", NodeRole::Manager, feature_gate::CURRENT_LEVEL).await;
+    add_node(&context, "w1", NodeRole::Worker, 0).await;
+    create_service(&context, private_userns_spec("early")).await.unwrap();
+    add_node(&context, "m2", NodeRole::Manager, 0).await;
     let reason = "requires a newer swarmd: node m2 (id-of-m2) runs swarmd 0.9, upgrade it first";
-    let error = create_service(&context, private("web")).await.unwrap_err();
+    let error = create_service(&context, private_userns_spec("web")).await.unwrap_err();
     assert_eq!(error.to_string(), format!("userns {reason}"));
     let plain = create_service(&context, spec("web")).await.unwrap();
-    let error =
-        service::update(&context, update_request(&plain, private("web"))).await.unwrap_err();
+    let error = service::update(&context, update_request(&plain, private_userns_spec("web")))
+        .await
+        .unwrap_err();
     assert_eq!(error.to_string(), format!("userns {reason}"));
     let registry_auth = Some(RegistryAuth { registry: "docker.io".into(), ..Default::default() });
     let request = CreateServiceRequest { spec: Some(spec("app")), registry_auth };
@@ -52,7 +53,7 @@ async fn rejects_features_unsupported_by_older_manager() {
 #[tokio::test]
 async fn older_manager_blocks_templates_but_worker_does_not() {
     let context = context().await;
-    add(&context, "w1", NodeRole::Worker, 0).await;
+    add_node(&context, "w1", NodeRole::Worker, 0).await;
     let spec = SecretSpec {
         annotations: annotations("token"),
         data: b"{{.Node.Hostname}}".to_vec(),
@@ -60,7 +61,7 @@ async fn older_manager_blocks_templates_but_worker_does_not() {
     };
     let request = CreateSecretRequest { spec: Some(spec) };
     secret::create(&context, request.clone()).await.unwrap();
-    add(&context, "m2", NodeRole::Manager, 0).await;
+    add_node(&context, "m2", NodeRole::Manager, 0).await;
     let error = secret::create(&context, request).await.unwrap_err().to_string();
     assert!(error.starts_with("template-driver requires a newer swarmd: node m2"), "{error}");
 }
@@ -68,8 +69,8 @@ async fn older_manager_blocks_templates_but_worker_does_not() {
 #[tokio::test]
 async fn rejects_promotion_of_older_node() {
     let context = context().await;
-    add(&context, "w1", NodeRole::Worker, 0).await;
-    add(&context, "w2", NodeRole::Worker, feature_gate::CURRENT_LEVEL).await;
+    add_node(&context, "w1", NodeRole::Worker, 0).await;
+    add_node(&context, "w2", NodeRole::Worker, feature_gate::CURRENT_LEVEL).await;
     let promotion = |node_id: &str| UpdateNodeRequest {
         node_id: node_id.into(),
         version: None,

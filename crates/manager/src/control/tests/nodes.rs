@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn with_role(id: &str, role: NodeRole, state: NodeState) -> Node {
+fn node_with_role(id: &str, role: NodeRole, state: NodeState) -> Node {
     let spec = NodeSpec { desired_role: role.into(), ..NodeSpec::default() };
     let status = NodeStatus { state: state.into(), ..NodeStatus::default() };
     Node {
@@ -14,7 +14,7 @@ fn with_role(id: &str, role: NodeRole, state: NodeState) -> Node {
     }
 }
 
-async fn add(context: &ControlContext, node: Node) -> Node {
+async fn add_node(context: &ControlContext, node: Node) -> Node {
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
     context.read_back(&node.id).unwrap()
 }
@@ -22,7 +22,8 @@ async fn add(context: &ControlContext, node: Node) -> Node {
 #[tokio::test]
 async fn rejects_demotion_of_last_manager() {
     let context = context().await;
-    let only = add(&context, with_role("m1", NodeRole::Manager, NodeState::NodeReady)).await;
+    let only =
+        add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeReady)).await;
     let demotion = UpdateNodeRequest {
         node_id: only.id.clone(),
         version: only.meta.as_ref().unwrap().version,
@@ -30,7 +31,7 @@ async fn rejects_demotion_of_last_manager() {
     };
     let error = node::update(&context, demotion.clone()).await.unwrap_err();
     assert!(error.to_string().contains("last manager of the swarm"), "{error}");
-    add(&context, with_role("m2", NodeRole::Manager, NodeState::NodeReady)).await;
+    add_node(&context, node_with_role("m2", NodeRole::Manager, NodeState::NodeReady)).await;
     let updated = node::update(&context, demotion).await.unwrap().node.unwrap();
     assert_eq!(updated.spec.unwrap().desired_role(), NodeRole::Worker);
 }
@@ -38,7 +39,7 @@ async fn rejects_demotion_of_last_manager() {
 #[tokio::test]
 async fn removal_revokes_node_and_orphans_tasks() {
     let context = context().await;
-    add(&context, with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
+    add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
     let task = Task { id: "t1".into(), node_id: "w1".into(), ..Task::default() };
     context.write(|tx| Ok(tx.create(task.clone())?)).await.unwrap();
     let removal = |force| RemoveNodeRequest { node: "w1".into(), force };
@@ -54,12 +55,12 @@ async fn removal_revokes_node_and_orphans_tasks() {
 #[tokio::test]
 async fn manager_must_be_demoted_before_removal() {
     let context = context().await;
-    add(&context, with_role("m1", NodeRole::Manager, NodeState::NodeDown)).await;
+    add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeDown)).await;
     let removal = RemoveNodeRequest { node: "m1".into(), force: true };
     let error = node::remove(&context, removal).await.unwrap_err();
     assert!(error.to_string().contains("must be demoted"), "{error}");
-    let demoted = with_role("m2", NodeRole::Manager, NodeState::NodeDown);
-    add(&context, Node { spec: Some(NodeSpec::default()), ..demoted }).await;
+    let demoted = node_with_role("m2", NodeRole::Manager, NodeState::NodeDown);
+    add_node(&context, Node { spec: Some(NodeSpec::default()), ..demoted }).await;
     let removal = RemoveNodeRequest { node: "m2".into(), force: true };
     let error = node::remove(&context, removal).await.unwrap_err();
     let expected = "node m2 is being demoted and can be removed afterwards: try again in a moment";
@@ -71,8 +72,8 @@ async fn removal_by_hostname_prefers_down_node() {
     let context = context().await;
     for (id, state) in [("old", NodeState::NodeDown), ("new", NodeState::NodeReady)] {
         let description = NodeDescription { hostname: "w1".into(), ..Default::default() };
-        let node = with_role(id, NodeRole::Worker, state);
-        add(&context, Node { description: Some(description), ..node }).await;
+        let node = node_with_role(id, NodeRole::Worker, state);
+        add_node(&context, Node { description: Some(description), ..node }).await;
     }
     let removal = || RemoveNodeRequest { node: "w1".into(), force: false };
     node::remove(&context, removal()).await.unwrap();
@@ -85,7 +86,8 @@ async fn removal_by_hostname_prefers_down_node() {
 #[tokio::test]
 async fn rejects_label_with_constraint_prefix() {
     let context = context().await;
-    let node = add(&context, with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
+    let node =
+        add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;
     let labeled = |key: &str| {
         let labels = [(key.to_owned(), "x".to_owned())].into();
         let annotations = Some(Annotations { labels, ..Annotations::default() });

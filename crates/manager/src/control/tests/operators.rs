@@ -5,7 +5,7 @@ mod names;
 mod property;
 mod quotas;
 
-use super::services::{publishing, spec, update_request};
+use super::services::{spec, spec_with_port, update_request};
 use super::*;
 
 /// Returns contexts for root and for an operator with the given stacks.
@@ -81,7 +81,7 @@ async fn roll_back(context: &ControlContext, name: &str) -> Result<(), String> {
 }
 
 /// Creates the network `shared`, which belongs to no stack, with its subnet allocated.
-async fn shared_network(root: &ControlContext) {
+async fn create_shared_network(root: &ControlContext) {
     let spec =
         NetworkSpec { annotations: annotations("shared"), attachable: true, ..Default::default() };
     let (id, subnet) = ("n-shared".to_owned(), "10.7.0.0/24".to_owned());
@@ -91,7 +91,7 @@ async fn shared_network(root: &ControlContext) {
 
 /// Returns the lower-case names that the assignments export for this service.
 fn visible_names(view: &swarm_raft_store::View, service: &Service) -> Vec<String> {
-    let endpoints = crate::dispatch::endpoints_of(view, service).into_iter();
+    let endpoints = crate::dispatch::service_endpoints(view, service).into_iter();
     let names = endpoints.flat_map(|endpoint| match endpoint.dns_scoped {
         true => endpoint.exported_names,
         false => endpoint.aliases.into_iter().chain([endpoint.service_name]).collect(),
@@ -205,15 +205,15 @@ async fn operator_cannot_request_host_access() {
 #[tokio::test]
 async fn operator_can_only_mount_volumes_of_assigned_stacks() {
     let (root, ci) = contexts(&["shop"]).await;
-    let with = |name: &str, stack: &str, volume: &str| {
+    let with_volume = |name: &str, stack: &str, volume: &str| {
         let mut spec = stack_service(name, stack);
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         let (source, target) = (volume.to_owned(), "/data".to_owned());
         container.mounts = vec![Mount { source, target, ..Mount::default() }];
         spec
     };
-    create_service(&root, with("shop_db_pg", "shop_db", "shop_db_data")).await.unwrap();
-    create_service(&root, with("cache", "blog", "shop_cache")).await.unwrap();
+    create_service(&root, with_volume("shop_db_pg", "shop_db", "shop_db_data")).await.unwrap();
+    create_service(&root, with_volume("cache", "blog", "shop_cache")).await.unwrap();
     for (number, (volume, is_allowed)) in [
         ("shop_data", true),
         ("shop_data-{{.Task.Slot}}", true),
@@ -227,7 +227,8 @@ async fn operator_can_only_mount_volumes_of_assigned_stacks() {
     .into_iter()
     .enumerate()
     {
-        let created = create_service(&ci, with(&format!("shop_web{number}"), "shop", volume)).await;
+        let created =
+            create_service(&ci, with_volume(&format!("shop_web{number}"), "shop", volume)).await;
         assert_eq!(created.is_ok(), is_allowed, "{volume}: {created:?}");
     }
 }
@@ -237,7 +238,7 @@ async fn operator_cannot_use_privileged_ports_or_raise_priority() {
     let (root, ci) = contexts(&[]).await;
     for (port, is_allowed) in [(22, false), (80, true), (443, true), (1024, true)] {
         for mode in [PublishMode::Ingress, PublishMode::Host] {
-            let spec = publishing(&format!("web{port}"), port, mode);
+            let spec = spec_with_port(&format!("web{port}"), port, mode);
             let created = create_service(&ci, spec.clone()).await;
             assert_eq!(created.is_ok(), is_allowed, "{port}: {created:?}");
             let service = match created {
@@ -276,12 +277,12 @@ async fn operator_cannot_publish_port_used_by_host_process() {
         (8125, Protocol::Tcp, true),
         (443, Protocol::Udp, true),
     ] {
-        let mut spec = publishing(&format!("web{port}"), port, PublishMode::Ingress);
+        let mut spec = spec_with_port(&format!("web{port}"), port, PublishMode::Ingress);
         spec.endpoint.as_mut().unwrap().ports[0].set_protocol(protocol);
         let created = create_service(&ci, spec).await;
         assert_eq!(created.is_ok(), is_allowed, "{port} {protocol:?}: {created:?}");
     }
-    create_service(&root, publishing("db", 5432, PublishMode::Ingress)).await.unwrap();
+    create_service(&root, spec_with_port("db", 5432, PublishMode::Ingress)).await.unwrap();
 }
 
 #[tokio::test]

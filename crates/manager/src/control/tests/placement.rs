@@ -28,7 +28,7 @@ pub async fn with_nodes(nodes: &[(&str, i64)]) -> ControlContext {
 }
 
 /// Returns a service spec that reserves `memory_bytes` per task.
-fn reserving(name: &str, replicas: u64, memory_bytes: i64) -> ServiceSpec {
+fn spec_with_reservation(name: &str, replicas: u64, memory_bytes: i64) -> ServiceSpec {
     let mut desired = spec(name);
     desired.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
     let resources = desired.task.get_or_insert_default().resources.get_or_insert_default();
@@ -71,7 +71,7 @@ async fn canceled_simulation_stops_before_convergence() {
 async fn dry_run_create_reports_placement() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
-    let desired = reserving("web", 3, 60 << 20);
+    let desired = spec_with_reservation("web", 3, 60 << 20);
     let request = CreateServiceRequest { spec: Some(desired), ..CreateServiceRequest::default() };
     let response = simulate(&context, Change::CreateService(request)).await;
     let expected = [("web.1", "", "n1-host"), ("web.2", "", "n2-host"), ("web.3", "", "")];
@@ -96,13 +96,14 @@ async fn dry_run_applies_regular_validation() {
 async fn dry_run_update_reports_only_changed_tasks() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 100 << 20)]).await;
-    let created = create_service(&context, reserving("web", 2, 60 << 20)).await.unwrap();
+    let created =
+        create_service(&context, spec_with_reservation("web", 2, 60 << 20)).await.unwrap();
     converge(&context).await;
     let service: Service = context.read_back(&created.id).unwrap();
-    let scale_up = update_request(&service, reserving("web", 3, 60 << 20));
+    let scale_up = update_request(&service, spec_with_reservation("web", 3, 60 << 20));
     let response = simulate(&context, Change::UpdateService(scale_up)).await;
     assert_eq!((placements(&response), response.unchanged), (vec![("web.3", "", "")], 2));
-    let smaller = update_request(&service, reserving("web", 2, 10 << 20));
+    let smaller = update_request(&service, spec_with_reservation("web", 2, 10 << 20));
     let response = simulate(&context, Change::UpdateService(smaller)).await;
     assert_eq!((response.slots.len(), response.unchanged), (2, 0));
 }
@@ -111,7 +112,7 @@ async fn dry_run_update_reports_only_changed_tasks() {
 async fn dry_run_node_failure_reports_rescheduling() {
     use simulate_change_request::Change;
     let context = with_nodes(&[("n1", 130 << 20), ("n2", 130 << 20)]).await;
-    create_service(&context, reserving("web", 4, 40 << 20)).await.unwrap();
+    create_service(&context, spec_with_reservation("web", 4, 40 << 20)).await.unwrap();
     let mut global = spec("agent");
     global.mode = Some(service_spec::Mode::Global(GlobalMode {}));
     create_service(&context, global).await.unwrap();
@@ -175,7 +176,7 @@ async fn quorum_loss_prevents_rescheduling() {
             };
             context.write(promote).await.unwrap();
         }
-        create_service(&context, reserving("web", 3, 0)).await.unwrap();
+        create_service(&context, spec_with_reservation("web", 3, 0)).await.unwrap();
         converge(&context).await;
         let response = simulate(&context, Change::NodeDown("n1-host".into())).await;
         assert_eq!(response.slots.len(), 1, "{response:?}");
@@ -192,7 +193,7 @@ async fn ranks_node_with_volume_first() {
     desired.task.as_mut().unwrap().container.as_mut().unwrap().mounts.push(mount);
     create_service(&context, desired).await.unwrap();
     converge(&context).await;
-    create_service(&context, reserving("web", 5, 0)).await.unwrap();
+    create_service(&context, spec_with_reservation("web", 5, 0)).await.unwrap();
     converge(&context).await;
     let request = ExplainPlacementRequest { reference: "db.1".into() };
     let response = dry_run::explain(&context, request).await.unwrap();
@@ -216,7 +217,7 @@ async fn explains_service_without_tasks() {
     for (desired, expected) in [
         (ServiceSpec { schedule, ..mode(job) }, "next run is at 1970-01-13 02:30 UTC"),
         (constrained, "no available node satisfies the placement constraints"),
-        (reserving("web", 0, 0), "the service is scaled to 0 replicas"),
+        (spec_with_reservation("web", 0, 0), "the service is scaled to 0 replicas"),
     ] {
         let request = CreateServiceRequest { spec: Some(desired.clone()), ..Default::default() };
         let change = simulate_change_request::Change::CreateService(request);
@@ -231,7 +232,7 @@ async fn explains_service_without_tasks() {
 #[tokio::test]
 async fn explains_last_failure_of_restarting_task() {
     let context = with_nodes(&[("n1", 0)]).await;
-    create_service(&context, reserving("web", 1, 0)).await.unwrap();
+    create_service(&context, spec_with_reservation("web", 1, 0)).await.unwrap();
     converge(&context).await;
     let first = context.store.view().all::<Task>().next().unwrap().clone();
     let status = |state: TaskState, err: &str| {
@@ -251,7 +252,7 @@ async fn explains_last_failure_of_restarting_task() {
 #[tokio::test]
 async fn explains_task_by_name_as_if_unplaced() {
     let context = with_nodes(&[("n1", 100 << 20), ("n2", 10 << 20)]).await;
-    create_service(&context, reserving("web", 1, 60 << 20)).await.unwrap();
+    create_service(&context, spec_with_reservation("web", 1, 60 << 20)).await.unwrap();
     converge(&context).await;
     let explain = async |reference: &str| {
         let request = ExplainPlacementRequest { reference: reference.into() };
@@ -289,7 +290,7 @@ async fn global_desired_count_ignores_task_failures() {
     assert_eq!(counts().await, (0, 2), "before tasks are created");
     converge(&context).await;
     assert_eq!(counts().await, (2, 2));
-    let tasks: Vec<Task> = context.store.view().tasks_of_service(&service.id).cloned().collect();
+    let tasks: Vec<Task> = context.store.view().tasks_by_service(&service.id).cloned().collect();
     for mut task in tasks {
         task.status.get_or_insert_default().set_state(TaskState::Rejected);
         context.write(|tx| Ok(tx.update(task.clone())?)).await.unwrap();

@@ -34,9 +34,9 @@ async fn retried_removal_preserves_recreated_object() {
     secret::remove(&call, removal.clone()).await.unwrap();
     assert!(context.view().await.unwrap().by_name::<Secret>("password").is_some());
     // The same request ID does not suppress a different RPC.
-    let update = RemoveSecretRequest { secret: "nothing".into() };
+    let removal = RemoveSecretRequest { secret: "nothing".into() };
     let error =
-        secret::remove(&with_request_id(&context, "other", "r1"), update).await.unwrap_err();
+        secret::remove(&with_request_id(&context, "other", "r1"), removal).await.unwrap_err();
     assert!(matches!(error, ApiError::NotFound(_)), "{error}");
 }
 

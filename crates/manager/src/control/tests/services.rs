@@ -8,7 +8,7 @@ pub fn spec(name: &str) -> ServiceSpec {
     ServiceSpec { annotations: annotations(name), task: Some(task), ..ServiceSpec::default() }
 }
 
-pub fn publishing(name: &str, published: u32, mode: PublishMode) -> ServiceSpec {
+pub fn spec_with_port(name: &str, published: u32, mode: PublishMode) -> ServiceSpec {
     let port = PortConfig { published, target: 80, mode: mode.into(), ..PortConfig::default() };
     let endpoint = EndpointSpec { ports: vec![port], ..EndpointSpec::default() };
     ServiceSpec { endpoint: Some(endpoint), ..spec(name) }
@@ -66,15 +66,15 @@ async fn rejects_ports_reserved_by_nodes() {
         .await
         .unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
-        let error = create_service(&context, publishing("web", 2377, mode)).await.unwrap_err();
+        let error = create_service(&context, spec_with_port("web", 2377, mode)).await.unwrap_err();
         let expected = "port 2377/tcp cannot be published: node n1 uses it for cluster traffic";
         assert_eq!(error.to_string(), expected);
-        let error = create_service(&context, publishing("web", 2376, mode)).await.unwrap_err();
+        let error = create_service(&context, spec_with_port("web", 2376, mode)).await.unwrap_err();
         let expected = "port 2376/tcp cannot be published: node n1 uses it for client connections";
         assert_eq!(error.to_string(), expected);
     }
     for (port, is_free) in [(4789, false), (4790, false), (4791, true), (2377, true)] {
-        let mut spec = publishing(&format!("web{port}"), port, PublishMode::Ingress);
+        let mut spec = spec_with_port(&format!("web{port}"), port, PublishMode::Ingress);
         spec.endpoint.as_mut().unwrap().ports[0].set_protocol(Protocol::Udp);
         assert_eq!(create_service(&context, spec).await.is_ok(), is_free, "{port}/udp");
     }
@@ -115,17 +115,17 @@ async fn resolves_spec_names_to_ids() {
 #[tokio::test]
 async fn port_conflict_names_both_services() {
     let context = context().await;
-    create_service(&context, publishing("web", 8080, PublishMode::Ingress)).await.unwrap();
+    create_service(&context, spec_with_port("web", 8080, PublishMode::Ingress)).await.unwrap();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
-        let error = create_service(&context, publishing("api", 8080, mode)).await.unwrap_err();
+        let error = create_service(&context, spec_with_port("api", 8080, mode)).await.unwrap_err();
         assert_eq!(
             error.to_string(),
             "port '8080' of service 'api' is already in use by service 'web' as an ingress port"
         );
     }
     // The scheduler places conflicting host-mode ports on different nodes.
-    create_service(&context, publishing("a", 9000, PublishMode::Host)).await.unwrap();
-    create_service(&context, publishing("b", 9000, PublishMode::Host)).await.unwrap();
+    create_service(&context, spec_with_port("a", 9000, PublishMode::Host)).await.unwrap();
+    create_service(&context, spec_with_port("b", 9000, PublishMode::Host)).await.unwrap();
 }
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn removes_large_service_across_multiple_commits() {
     service::remove(&context, RemoveServiceRequest { service: "web".into() }).await.unwrap();
     let mut passes = 0;
     let is_remaining = |t: &&Task| t.desired_state() < TaskState::Remove;
-    let remaining = || context.store.view().tasks_of_service(&web.id).filter(is_remaining).count();
+    let remaining = || context.store.view().tasks_by_service(&web.id).filter(is_remaining).count();
     while remaining() > 0 {
         let write = |tx: &mut Transaction| {
             let mut plan = crate::reconcile::decide(tx.view(), 0, &mut id::random_id);
@@ -264,7 +264,7 @@ async fn rollback_target_keeps_objects_in_use() {
     task.container.as_mut().unwrap().secrets.push(reference);
     let first = create_service(&context, desired).await.unwrap();
     service::update(&context, update_request(&first, spec("web"))).await.unwrap();
-    let set = async |state: UpdateState| {
+    let set_update_state = async |state: UpdateState| {
         context
             .write(|tx| {
                 let mut service = tx.view().get::<Service>(&first.id).cloned().unwrap();
@@ -278,13 +278,13 @@ async fn rollback_target_keeps_objects_in_use() {
     let secret = || RemoveSecretRequest { secret: "password".into() };
     let network = || RemoveNetworkRequest { network: "front".into() };
     for state in [UpdateState::Updating, UpdateState::UpdatePaused] {
-        set(state).await;
+        set_update_state(state).await;
         let error = secret::remove(&context, secret()).await.unwrap_err();
         assert!(error.to_string().contains("service(s): web"), "{error}");
         let error = network::remove(&context, network()).await.unwrap_err();
         assert!(error.to_string().contains("service(s): web"), "{error}");
     }
-    set(UpdateState::UpdateCompleted).await;
+    set_update_state(UpdateState::UpdateCompleted).await;
     secret::remove(&context, secret()).await.unwrap();
     network::remove(&context, network()).await.unwrap();
 }
@@ -294,14 +294,14 @@ async fn swapping_ports_requires_batch_update() {
     let context = context().await;
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let [blue, green] = [("blue", 8311), ("green", 8312)];
-        let blue = create_service(&context, publishing(blue.0, blue.1, mode)).await.unwrap();
-        let green = create_service(&context, publishing(green.0, green.1, mode)).await.unwrap();
+        let blue = create_service(&context, spec_with_port(blue.0, blue.1, mode)).await.unwrap();
+        let green = create_service(&context, spec_with_port(green.0, green.1, mode)).await.unwrap();
         super::placement::converge(&context).await;
         let updated =
             [(&blue, "blue", 8312), (&green, "green", 8311)].map(|(service, name, port)| {
                 UpdateServiceRequest {
                     version: None,
-                    ..update_request(service, publishing(name, port, mode))
+                    ..update_request(service, spec_with_port(name, port, mode))
                 }
             });
         if mode == PublishMode::Ingress {
@@ -319,7 +319,7 @@ async fn swapping_ports_requires_batch_update() {
         assert_eq!((ports(&blue.id), ports(&green.id)), (vec![8312], vec![8311]), "{mode:?}");
         let removed = [&blue, &green].map(|s| RemoveServiceRequest { service: s.id.clone() });
         let created = CreateServiceRequest {
-            spec: Some(publishing("next", 8311, PublishMode::Ingress)),
+            spec: Some(spec_with_port("next", 8311, PublishMode::Ingress)),
             ..CreateServiceRequest::default()
         };
         let request = BatchUpdateServicesRequest {
@@ -335,12 +335,12 @@ async fn swapping_ports_requires_batch_update() {
 #[tokio::test]
 async fn batch_update_is_atomic() {
     let context = context().await;
-    let created = |name: &str, port| CreateServiceRequest {
-        spec: Some(publishing(name, port, PublishMode::Ingress)),
+    let create_request = |name: &str, port| CreateServiceRequest {
+        spec: Some(spec_with_port(name, port, PublishMode::Ingress)),
         ..CreateServiceRequest::default()
     };
     let request = BatchUpdateServicesRequest {
-        creations: vec![created("a", 80), created("b", 81), created("c", 80)],
+        creations: vec![create_request("a", 80), create_request("b", 81), create_request("c", 80)],
         ..BatchUpdateServicesRequest::default()
     };
     let error = service::batch_update(&context, request).await.unwrap_err().to_string();
@@ -353,13 +353,13 @@ async fn omit_history_preserves_other_fields() {
     let context = context().await;
     let created = create_service(&context, spec("web")).await.unwrap();
     let mut changed = spec("web");
-    changed.endpoint = publishing("web", 80, PublishMode::Ingress).endpoint;
+    changed.endpoint = spec_with_port("web", 80, PublishMode::Ingress).endpoint;
     service::update(&context, update_request(&created, changed)).await.unwrap();
-    let listed = async |omit_history| {
+    let list_services = async |omit_history| {
         let request = ListServicesRequest { omit_history, ..ListServicesRequest::default() };
         service::list(&context, request).await.unwrap()
     };
-    let (mut full, brief) = (listed(false).await, listed(true).await);
+    let (mut full, brief) = (list_services(false).await, list_services(true).await);
     assert_eq!(full.services[0].history.len(), 1);
     full.services[0].history.clear();
     assert_eq!(full, brief);

@@ -13,12 +13,12 @@ use crate::dispatch::endpoint::Endpoints;
 use crate::dispatch::peer_list::PeerList;
 use crate::reconcile::tests::{on_network, publish, template};
 
-fn secret(world: &World, id: &str) {
+fn create_secret(world: &World, id: &str) {
     let spec = Some(SecretSpec { data: id.as_bytes().to_vec(), ..Default::default() });
     world.create(Secret { id: id.into(), spec, ..Default::default() });
 }
 
-fn using(spec: &mut ServiceSpec, secret: &str) {
+fn add_secret_and_config(spec: &mut ServiceSpec, secret: &str) {
     let container = template(spec).container.as_mut().unwrap();
     container.secrets.push(SecretReference { secret_id: secret.into(), ..Default::default() });
     container.configs.push(ConfigReference { config_id: "conf".into(), ..Default::default() });
@@ -26,14 +26,14 @@ fn using(spec: &mut ServiceSpec, secret: &str) {
 
 fn endpoint(world: &World, node: &str, key: (&str, &str)) -> Option<EndpointAssignment> {
     let key = Key::Endpoint(key.0.into(), key.1.into());
-    match assignments_of(&world.store.view(), node).remove(&key)?.item? {
+    match node_assignments(&world.store.view(), node).remove(&key)?.item? {
         Item::Endpoint(endpoint) => Some(endpoint),
         _ => None,
     }
 }
 
 fn keys(world: &World, node: &str) -> Vec<Key> {
-    assignments_of(&world.store.view(), node).into_keys().collect()
+    node_assignments(&world.store.view(), node).into_keys().collect()
 }
 
 fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
@@ -47,14 +47,14 @@ fn world() -> World {
     let mut world = World::new(&["a"]);
     world.network("app", |_| {});
     world.network("other", |_| {});
-    secret(&world, "mine");
-    secret(&world, "foreign");
+    create_secret(&world, "mine");
+    create_secret(&world, "foreign");
     world.create(Config { id: "conf".into(), ..Default::default() });
     world.service("web", 1, |s| {
         on_network(s, "app");
         template(s).networks[0].aliases = vec!["www".into()];
         publish(s, 80, 8080);
-        using(s, "mine");
+        add_secret_and_config(s, "mine");
     });
     world.converge();
     world.node("b");
@@ -142,7 +142,7 @@ fn cached_endpoints_match_fresh_after_service_removal() {
     let mut assert_consistent = |world: &World| {
         let view = world.store.view();
         let cached = assignments_in_scope(&view, &mut endpoints, "a", &Scope::all());
-        assert_eq!(cached, assignments_of(&view, "a"));
+        assert_eq!(cached, node_assignments(&view, "a"));
     };
     world.run_passes();
     assert_consistent(&world);
@@ -214,7 +214,7 @@ fn endpoints_are_cached_until_changed() {
     let first = lookup(&world);
     assert_eq!(first.len(), 2);
     assert!(Arc::ptr_eq(&first, &lookup(&world)));
-    let other_task = world.store.view().tasks_of_service("lonely").next().unwrap().id.clone();
+    let other_task = world.store.view().tasks_by_service("lonely").next().unwrap().id.clone();
     world.report(&other_task, TaskState::Complete);
     assert!(
         Arc::ptr_eq(&first, &lookup(&world)),

@@ -36,7 +36,7 @@ struct Fixture {
     agents: Vec<Agent>,
 }
 
-fn honest(hostname: &str, address: &str) -> NodeDescription {
+fn honest_description(hostname: &str, address: &str) -> NodeDescription {
     NodeDescription {
         hostname: hostname.into(),
         data_path_addr: address.into(),
@@ -52,7 +52,7 @@ fn container_id(task_id: &str) -> String {
     format!("{:0<64}", id::container_prefix(task_id))
 }
 
-fn running_as(task_id: &str, container_id: String) -> TaskStatusUpdate {
+fn running_update(task_id: &str, container_id: String) -> TaskStatusUpdate {
     let container = Some(ContainerStatus { container_id, ..ContainerStatus::default() });
     let status = TaskStatus { state: TaskState::Running.into(), container, ..Default::default() };
     TaskStatusUpdate { task_id: task_id.into(), status: Some(status) }
@@ -75,7 +75,7 @@ impl Fixture {
             world.edit::<Node>(id, |node| {
                 node.set_role(if id == MANAGER { NodeRole::Manager } else { NodeRole::Worker });
                 (node.join_hostname, node.description) =
-                    (hostname.into(), Some(honest(hostname, address)));
+                    (hostname.into(), Some(honest_description(hostname, address)));
             });
         }
         world.network("app", |spec| spec.attachable = true);
@@ -95,11 +95,11 @@ impl Fixture {
         let (term, attachments) = (start_term(&store), AttachmentService::new(store, clock()));
         let mut fixture = Self { world, term, control, attachments, agents: Vec::new() };
         for (id, hostname, address) in NODES {
-            let agent = fixture.register(id, honest(hostname, address)).await.unwrap();
-            let task = fixture.task_of(id);
+            let agent = fixture.register(id, honest_description(hostname, address)).await.unwrap();
+            let task = fixture.first_task_id(id);
             fixture
                 .term
-                .send_updates(&agent, vec![running_as(&task, container_id(&task))])
+                .send_updates(&agent, vec![running_update(&task, container_id(&task))])
                 .await
                 .unwrap();
             fixture.agents.push(agent);
@@ -119,8 +119,8 @@ impl Fixture {
     }
 
     /// Returns the ID of the node's first task.
-    fn task_of(&self, node: &str) -> String {
-        self.world.store.view().tasks_of_node(node).next().unwrap().id.clone()
+    fn first_task_id(&self, node: &str) -> String {
+        self.world.store.view().tasks_by_node(node).next().unwrap().id.clone()
     }
 
     async fn attach(
@@ -161,7 +161,7 @@ async fn worker_ports_do_not_block_service_updates() {
     let claim = NodeDescription {
         client_ports: vec![8080, 443],
         listen_addr: "192.0.2.3:5000".into(),
-        ..honest("w2", "192.0.2.3")
+        ..honest_description("w2", "192.0.2.3")
     };
     let _session = fixture.register(ATTACKER, claim).await.unwrap();
     for port in [443, 5000] {
@@ -169,7 +169,8 @@ async fn worker_ports_do_not_block_service_updates() {
         assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
     }
     // A manager's ports block only newly added ports.
-    let claim = NodeDescription { client_ports: vec![8080, 443], ..honest("m1", "192.0.2.1") };
+    let claim =
+        NodeDescription { client_ports: vec![8080, 443], ..honest_description("m1", "192.0.2.1") };
     let _session = fixture.register(MANAGER, claim).await.unwrap();
     fixture.publish(9000).await.unwrap();
     let error = fixture.publish(443).await.unwrap_err();
@@ -179,12 +180,13 @@ async fn worker_ports_do_not_block_service_updates() {
 #[tokio::test(start_paused = true)]
 async fn worker_cannot_claim_foreign_container_id() {
     let fixture = Fixture::new().await;
-    let (task_id, stolen) = (fixture.task_of(ATTACKER), container_id(&fixture.task_of(VICTIM)));
+    let (task_id, stolen) =
+        (fixture.first_task_id(ATTACKER), container_id(&fixture.first_task_id(VICTIM)));
     assert_eq!(fixture.exec_target(&container_id(&task_id)).unwrap(), ATTACKER);
     for claim in [stolen.clone(), format!("{:f<64}", id::short(&stolen))] {
         fixture
             .term
-            .send_updates(&fixture.agents[0], vec![running_as(&task_id, claim)])
+            .send_updates(&fixture.agents[0], vec![running_update(&task_id, claim)])
             .await
             .unwrap();
         assert_eq!(fixture.exec_target(&stolen).unwrap(), VICTIM);
@@ -196,7 +198,8 @@ async fn worker_cannot_claim_foreign_container_id() {
 async fn worker_cannot_claim_node_name_or_id() {
     let fixture = Fixture::new().await;
     for name in ["m1", "manager0"] {
-        let _session = fixture.register(ATTACKER, honest(name, "192.0.2.3")).await.unwrap();
+        let _session =
+            fixture.register(ATTACKER, honest_description(name, "192.0.2.3")).await.unwrap();
         assert_eq!(fixture.world.store.view().resolve::<Node>(name).unwrap().id, MANAGER);
         assert_eq!(fixture.exec_target("web.m1").unwrap(), MANAGER);
     }
@@ -241,7 +244,7 @@ async fn worker_cannot_backdate_names_or_use_dotted_aliases() {
 #[tokio::test(start_paused = true)]
 async fn worker_audit_events_are_attributed_and_bounded() {
     let fixture = Fixture::new().await;
-    let _session = fixture.register(ATTACKER, honest("m1", "192.0.2.3")).await.unwrap();
+    let _session = fixture.register(ATTACKER, honest_description("m1", "192.0.2.3")).await.unwrap();
     let (store, recorder) = (fixture.world.store.clone(), Recorder::default());
     let managers = Managers::Standalone;
     let service = AuditService { store, managers, recorder: recorder.clone(), clock: clock() };

@@ -23,7 +23,7 @@ impl Term {
         self.dispatcher.networks_applied(request).await.unwrap();
     }
 
-    async fn drained(&self, agent: &Agent, network: &str) -> Result<(), Status> {
+    async fn await_drained(&self, agent: &Agent, network: &str) -> Result<(), Status> {
         let request = AwaitDrainedRequest {
             session_id: agent.session.clone(),
             service_id: "web".into(),
@@ -34,7 +34,7 @@ impl Term {
 }
 
 /// Drains the stream and returns the latest version.
-async fn read(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -> u64 {
+async fn latest_version(stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>) -> u64 {
     let mut version = stream.next().await.unwrap().unwrap().results_in;
     sleep_secs(0.1).await;
     while let Some(Some(Ok(message))) = stream.next().now_or_never() {
@@ -49,20 +49,20 @@ async fn drain_waits_for_all_nodes_to_apply() {
     let term = start_term(&world.store);
     let (a, b) = (term.open("a").await, term.open("b").await);
     let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
-    term.apply(&a, read(&mut to_a).await).await;
-    term.apply(&b, read(&mut to_b).await).await;
+    term.apply(&a, latest_version(&mut to_a).await).await;
+    term.apply(&b, latest_version(&mut to_b).await).await;
     // With no pending changes, draining needs no message.
-    term.drained(&a, "ingress").await.unwrap();
-    let task = world.store.view().tasks_of_service("web").next().unwrap().id.clone();
+    term.await_drained(&a, "ingress").await.unwrap();
+    let task = world.store.view().tasks_by_service("web").next().unwrap().id.clone();
     world.edit::<Task>(&task, |t| t.set_desired_state(TaskState::Shutdown));
     let start = tokio::time::Instant::now();
     let waiting = async {
-        term.drained(&a, "ingress").await.unwrap();
+        term.await_drained(&a, "ingress").await.unwrap();
         start.elapsed()
     };
     let applying = async {
-        term.apply(&a, read(&mut to_a).await).await;
-        let version = read(&mut to_b).await;
+        term.apply(&a, latest_version(&mut to_a).await).await;
+        let version = latest_version(&mut to_b).await;
         sleep_secs(1.0).await;
         // Acknowledging an earlier version does not cover this change.
         term.apply(&b, version - 1).await;
@@ -79,10 +79,10 @@ async fn drain_skips_down_and_unrelated_nodes() {
     let term = start_term(&world.store);
     let (a, b) = (term.open("a").await, term.open("b").await);
     let (mut to_a, _to_b) = (term.assignments(&a).await, term.assignments(&b).await);
-    term.apply(&a, read(&mut to_a).await).await;
+    term.apply(&a, latest_version(&mut to_a).await).await;
     // No node is on that network.
-    term.drained(&a, "unused").await.unwrap();
-    let beat = async |other: Option<&Agent>| loop {
+    term.await_drained(&a, "unused").await.unwrap();
+    let heartbeat_loop = async |other: Option<&Agent>| loop {
         term.apply(&a, u64::MAX).await;
         term.heartbeat(&a).await.unwrap();
         if let Some(other) = other {
@@ -91,24 +91,24 @@ async fn drain_skips_down_and_unrelated_nodes() {
         sleep_secs(1.0).await;
     };
     tokio::select! {
-        drained = term.drained(&a, "ingress") => drained.unwrap(),
-        () = beat(None) => {}
+        drained = term.await_drained(&a, "ingress") => drained.unwrap(),
+        () = heartbeat_loop(None) => {}
     }
     // After reconnecting, the node must apply the change.
     let silent = term.open("b").await;
     let _never_applied = term.assignments(&silent).await;
-    let beating = async {
+    let heartbeats = async {
         sleep_secs(1.0).await;
         let reconnected = term.open("b").await;
         let _never_applied = term.assignments(&reconnected).await;
-        beat(Some(&reconnected)).await;
+        heartbeat_loop(Some(&reconnected)).await;
     };
     tokio::select! {
-        late = term.drained(&a, "ingress") => {
-            let late = late.unwrap_err();
-            assert_eq!(late.code(), Code::DeadlineExceeded, "{late}");
+        result = term.await_drained(&a, "ingress") => {
+            let status = result.unwrap_err();
+            assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
         }
-        () = beating => {}
+        () = heartbeats => {}
     }
 }
 
@@ -118,23 +118,23 @@ async fn drain_waits_for_sessionless_node_until_down() {
     let term = start_term(&world.store);
     let a = term.open("a").await;
     let mut to_a = term.assignments(&a).await;
-    term.apply(&a, read(&mut to_a).await).await;
+    term.apply(&a, latest_version(&mut to_a).await).await;
     let start = tokio::time::Instant::now();
     let connecting = async {
         sleep_secs(2.0).await;
         let b = term.open("b").await;
         let mut to_b = term.assignments(&b).await;
-        term.apply(&b, read(&mut to_b).await).await;
+        term.apply(&b, latest_version(&mut to_b).await).await;
     };
-    let (drained, ()) = tokio::join!(term.drained(&a, "ingress"), connecting);
+    let (drained, ()) = tokio::join!(term.await_drained(&a, "ingress"), connecting);
     drained.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
     world.set_state("b", NodeState::NodeDown);
     let term = start_term(&world.store);
     let a = term.open("a").await;
     let mut to_a = term.assignments(&a).await;
-    term.apply(&a, read(&mut to_a).await).await;
+    term.apply(&a, latest_version(&mut to_a).await).await;
     let start = tokio::time::Instant::now();
-    term.drained(&a, "ingress").await.unwrap();
+    term.await_drained(&a, "ingress").await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
 }

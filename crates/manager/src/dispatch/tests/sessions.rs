@@ -246,13 +246,13 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
     let request = request_from("a", SessionRequest::default());
     let mut messages = term.dispatcher.session(request).await.unwrap().into_inner();
     let session_id = messages.next().await.unwrap().unwrap().session_id;
-    let beat = async |issuer: &str, ahead: i64| {
+    let send_heartbeat = async |issuer: &str, skew_secs: i64| {
         // Writes are limited to one per second per session.
         tokio::time::advance(Duration::from_millis(1_100)).await;
         let now = term.dispatcher.shared.clock.now_nanos();
         let request = HeartbeatRequest {
             session_id: session_id.clone(),
-            sent_at: Some(swarm_api::time::from_nanos(now + ahead * 1_000_000_000)),
+            sent_at: Some(swarm_api::time::from_nanos(now + skew_secs * 1_000_000_000)),
             tls: Some(NodeTlsInfo { issuer: issuer.into(), ..NodeTlsInfo::default() }),
             tunnel_keys: vec![],
             ..HeartbeatRequest::default()
@@ -261,14 +261,14 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
         let node = world.get_node("a");
         (node.description.unwrap().tls.unwrap().issuer, node.status.unwrap().clock_skew_ms / 1_000)
     };
-    assert_eq!(beat("old", 0).await, ("old".into(), 0));
+    assert_eq!(send_heartbeat("old", 0).await, ("old".into(), 0));
     let version = world.store.view().version();
-    assert_eq!(beat("old", 1).await, ("old".into(), 0));
+    assert_eq!(send_heartbeat("old", 1).await, ("old".into(), 0));
     assert_eq!(world.store.view().version(), version, "unchanged heartbeat should not commit");
-    assert_eq!(beat("new", 0).await, ("new".into(), 0));
-    let (_, skew) = beat("new", 7_200).await;
+    assert_eq!(send_heartbeat("new", 0).await, ("new".into(), 0));
+    let (_, skew) = send_heartbeat("new", 7_200).await;
     assert!((7_190..=7_200).contains(&skew), "{skew}");
-    assert_eq!(beat("new", 0).await, ("new".into(), 0));
+    assert_eq!(send_heartbeat("new", 0).await, ("new".into(), 0));
     // A node may report an impossible timestamp.
     let sent_at = Some(Timestamp { seconds: i64::MIN, nanos: 0 });
     let session_id = session_id.clone();
@@ -294,17 +294,17 @@ async fn heartbeat_updates_host_routes_and_mtu() {
         (description.host_routes, description.data_path_mtu)
     };
     assert_eq!(stored(), (vec!["10.0.3.0/24".to_owned()], 1500));
-    let beat = async |description| {
+    let send_heartbeat = async |description| {
         tokio::time::advance(Duration::from_millis(1_100)).await;
         let session_id = session_id.clone();
         let request = HeartbeatRequest { session_id, description, ..HeartbeatRequest::default() };
         term.dispatcher.heartbeat(request_from("a", request)).await.unwrap();
     };
     let host_routes = ["10.0.3.0/24", "10.7.0.0/16"].map(str::to_owned).to_vec();
-    beat(Some(NodeDescription { host_routes, data_path_mtu: 1400, ..description })).await;
+    send_heartbeat(Some(NodeDescription { host_routes, data_path_mtu: 1400, ..description })).await;
     let changed = (vec!["10.0.3.0/24".to_owned(), "10.7.0.0/16".to_owned()], 1400);
     assert_eq!(stored(), changed);
-    beat(None).await;
+    send_heartbeat(None).await;
     assert_eq!(stored(), changed, "omitted description should keep the stored values");
 }
 
@@ -317,7 +317,7 @@ async fn singleton_lease_shortens_heartbeat_period() {
         c.spec.as_mut().unwrap().heartbeat_period = Some(to_proto(Duration::from_secs(60)));
     });
     let term = start_term(&world.store);
-    let holder = world.live("db").remove(0).node_id;
+    let holder = world.live_tasks("db").remove(0).node_id;
     for node in ["a", "b"] {
         let agent = term.open(node).await;
         let session_id = agent.session.clone();

@@ -69,7 +69,7 @@ async fn truncates_oversized_status_fields() {
     let (err, message) = ("x".repeat(3 << 20), "y".repeat(3 << 20));
     let container = Some(ContainerStatus { hostname: "z".repeat(1 << 20), ..Default::default() });
     let host_ports = vec![PortConfig::default(); 10_000];
-    let long = TaskStatus {
+    let oversized = TaskStatus {
         state: TaskState::Failed.into(),
         err,
         message,
@@ -80,7 +80,7 @@ async fn truncates_oversized_status_fields() {
     };
     let update = |id: &str, status| TaskStatusUpdate { task_id: id.into(), status: Some(status) };
     let valid = TaskStatus { state: TaskState::Running.into(), ..TaskStatus::default() };
-    let updates = vec![update("t0001", long), update("t0002", valid)];
+    let updates = vec![update("t0001", oversized), update("t0002", valid)];
     assert!(term.send_updates(&agent, updates).await.unwrap().is_empty());
     assert_eq!(task(&world, "t0001").state(), TaskState::Failed);
     assert!(task(&world, "t0001").status.unwrap().encoded_len() < 4096);
@@ -137,7 +137,7 @@ async fn splits_large_report_across_commits() {
         ids.iter().map(|id| (id.as_str(), TaskState::Running)).collect();
     let version = world.store.view().version();
     term.report(&agent, &reports).await.unwrap();
-    assert_eq!(world.running("web"), 300);
+    assert_eq!(world.running_count("web"), 300);
     assert!(world.store.view().version() > version + 1, "report should need multiple commits");
 }
 

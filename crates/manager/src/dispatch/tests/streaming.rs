@@ -18,7 +18,7 @@ use crate::dispatch::sent::StreamState;
 use crate::reconcile::tests::property::{Event, NODES, apply_event, cases, event};
 use crate::reconcile::tests::{on_network, publish, set_update_config};
 
-fn key_of(assignment: &Assignment) -> Key {
+fn assignment_key(assignment: &Assignment) -> Key {
     match assignment.item.as_ref().unwrap() {
         Item::Secret(s) => Key::Secret(s.id.clone()),
         Item::Config(c) => Key::Config(c.id.clone()),
@@ -58,7 +58,7 @@ impl Table {
                 };
                 continue;
             }
-            let key = key_of(&assignment);
+            let key = assignment_key(&assignment);
             match action {
                 Action::Update => self.items.insert(key, assignment),
                 Action::Remove => {
@@ -72,13 +72,13 @@ impl Table {
     fn complete(view: &View, node: &str) -> Table {
         let (mut table, mut peers) = (Table::default(), PeerList::default());
         peers.advance(view);
-        table.apply(StreamState::new(0, node).complete(assignments_of(view, node), &mut peers));
+        table.apply(StreamState::new(0, node).complete(node_assignments(view, node), &mut peers));
         assert!(!table.peers.contains_key(node), "node should not be its own peer");
         table
     }
 
     /// Strips agent-reported and manager-only fields.
-    fn content(items: &BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
+    fn normalize(items: &BTreeMap<Key, Assignment>) -> BTreeMap<Key, Assignment> {
         let mut items = items.clone();
         for item in items.values_mut() {
             if let Some(Item::Task(task)) = &mut item.item {
@@ -91,7 +91,7 @@ impl Table {
     }
 }
 
-async fn next(
+async fn next_message(
     stream: &mut ReceiverStream<Result<AssignmentsMessage, Status>>,
 ) -> AssignmentsMessage {
     let message = tokio::time::timeout(Duration::from_secs(1), stream.next()).await;
@@ -106,19 +106,19 @@ async fn sends_complete_set_then_incremental_updates() {
     let agent = term.open("a").await;
     let mut stream = term.assignments(&agent).await;
     let mut table = Table::default();
-    let complete = next(&mut stream).await;
+    let complete = next_message(&mut stream).await;
     assert_eq!(complete.r#type(), Type::Complete);
     table.apply(complete);
     world.network("app", |_| {});
     world.service("web", 2, |s| on_network(s, "app"));
     world.run_passes();
-    let change = next(&mut stream).await;
+    let change = next_message(&mut stream).await;
     assert_eq!((change.r#type(), change.applies_to), (Type::Incremental, 1));
     let last = change.changes.last().unwrap().assignment.clone().unwrap();
-    assert!(matches!(key_of(&last), Key::Task(_)), "task should follow its dependencies");
+    assert!(matches!(assignment_key(&last), Key::Task(_)), "task should follow its dependencies");
     table.apply(change);
-    let expected = assignments_of(&world.store.view(), "a");
-    assert_eq!(Table::content(&table.items), Table::content(&expected));
+    let expected = node_assignments(&world.store.view(), "a");
+    assert_eq!(Table::normalize(&table.items), Table::normalize(&expected));
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ async fn status_reports_are_not_echoed_to_agent() {
     let term = start_term(&world.store);
     let agent = term.open("a").await;
     let mut stream = term.assignments(&agent).await;
-    next(&mut stream).await;
+    next_message(&mut stream).await;
     term.report(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
     sleep_secs(0.5).await;
     assert!(stream.next().now_or_never().is_none());
@@ -146,10 +146,10 @@ async fn node_receives_no_updates_for_unrelated_networks() {
     let term = start_term(&world.store);
     let (a, b) = (term.open("a").await, term.open("b").await);
     let (mut to_a, mut to_b) = (term.assignments(&a).await, term.assignments(&b).await);
-    next(&mut to_a).await;
-    next(&mut to_b).await;
+    next_message(&mut to_a).await;
+    next_message(&mut to_b).await;
     term.report(&a, &[("t0001", TaskState::Running)]).await.unwrap();
-    let changes = next(&mut to_a).await.changes;
+    let changes = next_message(&mut to_a).await.changes;
     assert_eq!(changes.len(), 1, "only the backend readiness should change");
     sleep_secs(0.5).await;
     assert!(to_b.next().now_or_never().is_none());
@@ -177,8 +177,8 @@ async fn slow_agent_converges_with_fewer_messages() {
         messages += 1;
     }
     assert!(messages < 20, "{messages} messages");
-    let expected = assignments_of(&world.store.view(), "a");
-    assert_eq!(Table::content(&table.items), Table::content(&expected));
+    let expected = node_assignments(&world.store.view(), "a");
+    assert_eq!(Table::normalize(&table.items), Table::normalize(&expected));
 }
 
 /// Applies commits to all nodes, like `feed` and `stream`.
@@ -194,7 +194,7 @@ impl Followers {
         common.peers.advance(&world.store.view());
         for node in NODES {
             let (mut sent, mut table) = (StreamState::new(0, node), Table::default());
-            let all = assignments_of(&world.store.view(), node);
+            let all = node_assignments(&world.store.view(), node);
             table.apply(sent.complete(all, &mut common.peers));
             nodes.insert(node, (sent, table));
         }
@@ -220,8 +220,8 @@ impl Followers {
                 desired = assignments_in_scope(&view, endpoints, node, &scope);
             }
             sent.incremental(&scope, desired, peers).into_iter().for_each(|m| table.apply(m));
-            let all = assignments_of(&view, node);
-            assert_eq!(Table::content(&table.items), Table::content(&all), "{node}");
+            let all = node_assignments(&view, node);
+            assert_eq!(Table::normalize(&table.items), Table::normalize(&all), "{node}");
             assert_eq!(table.peers, Table::complete(&view, node).peers, "{node}");
             let cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
             assert_eq!(cached, all, "{node}: cached endpoints should match");

@@ -49,11 +49,11 @@ fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str)
         None => node.verified_hostname() == Some(name),
     };
     let mut managers = view.all::<Node>().filter(|other| other.role() == NodeRole::Manager);
-    is_verified && !managers.any(|manager| is_reached_at(manager, name, address))
+    is_verified && !managers.any(|manager| is_reachable_at(manager, name, address))
 }
 
 /// Whether clients may use `name` to reach the manager. `address` is the name's value if it is an IP address.
-fn is_reached_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
+fn is_reachable_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
     let mut names = configured.map(String::as_str).chain([manager.hostname()]);
     match address {

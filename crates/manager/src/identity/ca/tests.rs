@@ -204,7 +204,7 @@ async fn worker_api_certificate_contains_only_verified_names() {
     let swarm = swarm().await;
     let manager = swarm.join(&csr(), &swarm.manager).await.unwrap().node_id;
     let worker = swarm.join(&csr(), &swarm.worker).await.unwrap().node_id;
-    let describe = async |id: &str, join_hostname: &str, hostname: &str, address: &str| {
+    let set_description = async |id: &str, join_hostname: &str, hostname: &str, address: &str| {
         let updated = swarm.store.transact(0, |tx| {
             let mut node = tx.view().get::<Node>(id).cloned().unwrap();
             (node.join_hostname, node.status) = (join_hostname.into(), None);
@@ -220,7 +220,7 @@ async fn worker_api_certificate_contains_only_verified_names() {
     };
     let names =
         "w1 m1 swarm.example.com ui.example.com 192.0.2.1 192.0.2.2 192.0.2.9 localhost *.x";
-    let certified = async |node_id: &str, remote: &str| {
+    let issued_names = async |node_id: &str, remote: &str| {
         let names = names.split(' ').map(str::to_owned).collect();
         let mut request = Request::new(IssueApiCertificateRequest { csr_der: csr(), names });
         let (node_id, cluster_id) = (node_id.to_owned(), "c1".to_owned());
@@ -234,13 +234,13 @@ async fn worker_api_certificate_contains_only_verified_names() {
         request.extensions_mut().insert(connection);
         swarm.ca.issue_api_certificate(request).await.unwrap().into_inner().names.join(" ")
     };
-    describe(&manager, "m1", "m1", "192.0.2.1").await;
-    describe(&worker, "w1", "w1", "192.0.2.2").await;
-    assert_eq!(certified(&worker, "192.0.2.2").await, "w1 192.0.2.2 localhost");
-    describe(&worker, "w1", "swarm.example.com", "192.0.2.9").await;
-    assert_eq!(certified(&worker, "192.0.2.2").await, "192.0.2.2 localhost");
+    set_description(&manager, "m1", "m1", "192.0.2.1").await;
+    set_description(&worker, "w1", "w1", "192.0.2.2").await;
+    assert_eq!(issued_names(&worker, "192.0.2.2").await, "w1 192.0.2.2 localhost");
+    set_description(&worker, "w1", "swarm.example.com", "192.0.2.9").await;
+    assert_eq!(issued_names(&worker, "192.0.2.2").await, "192.0.2.2 localhost");
     // The worker joined under a manager's public name and shares the manager's NAT address.
-    describe(&worker, "ui.example.com", "ui.example.com", "192.0.2.2").await;
-    assert_eq!(certified(&worker, "192.0.2.1").await, "localhost");
-    assert_eq!(certified(&manager, "192.0.2.1").await, names.trim_end_matches(" *.x"));
+    set_description(&worker, "ui.example.com", "ui.example.com", "192.0.2.2").await;
+    assert_eq!(issued_names(&worker, "192.0.2.1").await, "localhost");
+    assert_eq!(issued_names(&manager, "192.0.2.1").await, names.trim_end_matches(" *.x"));
 }

@@ -13,7 +13,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 /// Returns the status for a request that was interrupted by a leader change.
-pub fn status() -> Status {
+pub fn leader_changed_status() -> Status {
     let message = "the swarm leader changed while the request was in progress: try again";
     request_id::mark_indeterminate(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
 }
@@ -55,7 +55,7 @@ impl http_body::Body for TermBody {
         }
         self.done = true;
         let mut trailers = HeaderMap::new();
-        status().add_header(&mut trailers)?;
+        leader_changed_status().add_header(&mut trailers)?;
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 

@@ -114,8 +114,8 @@ async fn waits_for_quorum_spare_and_pending_changes() {
     let mut nodes = with_three_managers(&[]);
     nodes.push(node("m4", NodeRole::Manager, false));
     let view = store(2, &nodes).await.view();
-    let step = change_after(&view, &members(4, &["m3", "m4"]), THRESHOLD);
-    assert_eq!(step, Some(RoleChange::Demote("m3".into())));
+    let role_change = change_after(&view, &members(4, &["m3", "m4"]), THRESHOLD);
+    assert_eq!(role_change, Some(RoleChange::Demote("m3".into())));
     let view = store(1, &nodes).await.view();
     assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), THRESHOLD), None);
 }
@@ -155,6 +155,6 @@ async fn sets_desired_role_and_honors_configured_threshold() {
     let now = || time.load(Ordering::Relaxed);
     assert_eq!(next_role_change(&store.view(), &one_down, &outages, now()), None);
     time.store(60 * SECOND, Ordering::Relaxed);
-    let step = next_role_change(&store.view(), &one_down, &outages, now());
-    assert_eq!(step, Some(RoleChange::Promote("w1".into())));
+    let role_change = next_role_change(&store.view(), &one_down, &outages, now());
+    assert_eq!(role_change, Some(RoleChange::Promote("w1".into())));
 }

@@ -171,18 +171,20 @@ async fn corrupted_store_is_replaced_only_if_peers_exist() {
 async fn only_members_can_announce_manager_address() {
     let host = bootstrap().await;
     let cluster_id = host.credentials.identity().cluster_id.clone();
-    let manager = |node_id: &str, role| Caller::Node {
+    let node_caller = |node_id: &str, role| Caller::Node {
         node_id: node_id.into(),
         role,
         cluster_id: cluster_id.clone(),
     };
-    let worker = manager(&host.node_id(), NodeRole::Worker);
+    let worker = node_caller(&host.node_id(), NodeRole::Worker);
     for caller in [Caller::Anonymous, Caller::Local, worker] {
         assert!(host.manager.handle_announcement(&caller, "evil:1").is_err(), "{caller:?}");
     }
     // An announcement from a non-member succeeds but is ignored.
-    host.manager.handle_announcement(&manager("non-member", NodeRole::Manager), "evil:1").unwrap();
-    let addresses = host.manager.0.announcer.book.addresses();
+    host.manager
+        .handle_announcement(&node_caller("non-member", NodeRole::Manager), "evil:1")
+        .unwrap();
+    let addresses = host.manager.0.announcer.address_book.addresses();
     assert!(addresses.iter().all(|(_, addr)| addr != "evil:1"), "{addresses:?}");
     host.stop().await;
 }

@@ -8,7 +8,7 @@ use tonic::metadata::MetadataValue;
 use super::*;
 
 /// Joins a worker with the join token and returns its credentials.
-async fn worker(remote: &Host) -> Credentials {
+async fn join_worker(remote: &Host) -> Credentials {
     let get_cluster = async || remote.control().get_cluster(GetClusterRequest {}).await;
     let cluster = retry(get_cluster).await.into_inner().cluster.unwrap();
     let text = cluster.root_ca.unwrap().join_tokens.unwrap().worker;
@@ -32,7 +32,7 @@ fn channel(credentials: &Credentials, to: &Host) -> Channel {
 async fn caller_header_is_accepted_only_from_managers() {
     let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
-    let worker = worker(&first).await;
+    let worker = join_worker(&first).await;
     let identity = first.credentials.identity();
     let forged =
         ["local".to_owned(), format!("manager/{}/{}", identity.node_id, identity.cluster_id)];
@@ -63,7 +63,7 @@ async fn caller_header_is_accepted_only_from_managers() {
 async fn removing_node_closes_its_streams_on_all_managers() {
     let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
-    let worker = worker(&first).await;
+    let worker = join_worker(&first).await;
     let mut streams = Vec::new();
     for host in [&first, &second] {
         let listen = async || {
@@ -103,14 +103,14 @@ async fn removing_node_closes_its_streams_on_all_managers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotation_accepts_both_roots_and_redacts_new_key() {
     let first = bootstrap().await;
-    let before = worker(&first).await;
+    let before = join_worker(&first).await;
     let response = first.control().rotate_root_ca(RotateRootCaRequest::default()).await.unwrap();
     let root_ca = response.into_inner().cluster.unwrap().root_ca.unwrap();
     let rotation = root_ca.rotation.unwrap();
     assert!(root_ca.key_pem.is_empty() && rotation.key_pem.is_empty());
     assert_ne!(rotation.digest, root_ca.digest);
     // This worker joins with the old token and is certified by the new root CA, while the manager still has an old certificate.
-    let after = worker(&first).await;
+    let after = join_worker(&first).await;
     assert_eq!(after.identity().issuer(), rotation.digest);
     for credentials in [&before, &after] {
         let (_, csr_der) = new_csr().unwrap();

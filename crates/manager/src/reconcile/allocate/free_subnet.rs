@@ -87,7 +87,7 @@ pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) ->
     let listed = all[..all.len().min(MAX_LISTED_ROUTES)].join(", ");
     match all.len().saturating_sub(MAX_LISTED_ROUTES) {
         0 => listed,
-        more => format!("{listed} and {more} more"),
+        count => format!("{listed} and {count} more"),
     }
 }
 

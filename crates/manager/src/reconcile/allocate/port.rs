@@ -29,7 +29,7 @@ pub(crate) fn allocate_ports(
         fixed
     });
     for owner in other_services(pass, service) {
-        if let Some(port) = conflict(owner, &fixed) {
+        if let Some(port) = find_conflict(owner, &fixed) {
             return Err(conflict_message(port, owner));
         }
     }
@@ -78,7 +78,7 @@ fn other_services<'a>(pass: &'a Pass<'_>, service: &Service) -> impl Iterator<It
 
 /// Returns a port in `requested` that `service` holds and still requests. Ports that it no longer requests do not
 /// conflict, so two services can swap ports.
-fn conflict<'p>(
+fn find_conflict<'p>(
     service: &Service,
     requested: &BTreeMap<(i32, u32), Vec<&'p PortConfig>>,
 ) -> Option<&'p PortConfig> {

@@ -23,12 +23,14 @@ pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
 
 pub(crate) fn free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     let (pools, prefix_len) = ipv4_pools(pass);
-    choose(pass, name, |used| pools.iter().find_map(|pool| used.find_free(*pool, prefix_len)))
+    select_subnet(pass, name, |used| {
+        pools.iter().find_map(|pool| used.find_free(*pool, prefix_len))
+    })
 }
 
 /// Selects a free subnet with `find`. If host routes cover every candidate, ignores them, because a network that shadows
 /// some routes is preferable to no network.
-fn choose(
+fn select_subnet(
     pass: &Pass<'_>,
     name: &str,
     find: impl Fn(&UsedRanges) -> Option<Ipv4Net>,
@@ -67,7 +69,7 @@ pub(crate) fn expand(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
     let fits = |net: &Ipv4Net| {
         !network.is_ingress() || current_size + address_count(net) <= MAX_INGRESS_ADDRESSES
     };
-    let subnet = choose(pass, network.name(), |used| {
+    let subnet = select_subnet(pass, network.name(), |used| {
         let free = |len| pools.iter().filter_map(move |pool| used.find_free(*pool, len));
         (min_len..=prefix_len.max(min_len)).find_map(|len| free(len).find(fits))
     })?;

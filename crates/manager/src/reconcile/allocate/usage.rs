@@ -81,10 +81,10 @@ fn add_projection(
 }
 
 fn pool_usages(pass: &Pass<'_>) -> Vec<PoolUsage> {
-    let (pools, size) = ipv4_pools(pass);
+    let (pools, default_prefix_len) = ipv4_pools(pass);
     let used = UsedRanges::new(pass);
     let pool_usage = |pool: &Ipv4Net| {
-        let prefix_len = size.max(pool.prefix_len());
+        let prefix_len = default_prefix_len.max(pool.prefix_len());
         let (subnets, free) = (subnet_count(*pool, prefix_len), used.count_free(*pool, prefix_len));
         PoolUsage { pool: pool.to_string(), prefix_length: prefix_len.into(), subnets, free }
     };

@@ -10,7 +10,7 @@ use crate::reconcile::slot::status_at;
 const MAX_SKEW: i64 = 1_000_000_000;
 
 /// Shifts future timestamps of the service's tasks back to the present, preserving the intervals between a task's timestamps.
-pub(crate) fn correct(pass: &mut Pass<'_>, service_id: &str) {
+pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &str) {
     let now = pass.now;
     let tasks = pass.tasks_of_service(service_id);
     let skewed: Vec<(String, i64)> = tasks

@@ -27,10 +27,10 @@ pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> 
 
 fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let dependencies = service.spec.as_ref().map_or(&[][..], |s| &s.depends_on);
-    dependencies.iter().find_map(|dependency| check(pass, dependency))
+    dependencies.iter().find_map(|dependency| unmet_reason(pass, dependency))
 }
 
-fn check(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
+fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     let name = &dependency.service;
     let Some(stored) = pass.view.by_name::<Service>(name) else {
         return Some(format!("waiting for service {name} to be created"));

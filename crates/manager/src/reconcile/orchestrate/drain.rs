@@ -19,7 +19,7 @@ use crate::reconcile::slot::{
 #[derive(Default)]
 pub(crate) struct DrainBudget {
     remaining: Option<usize>,
-    serving: Option<AvailabilityGuard>,
+    availability: Option<AvailabilityGuard>,
 }
 
 impl DrainBudget {
@@ -33,7 +33,7 @@ impl DrainBudget {
     /// Returns whether the slot's task can stop before its replacement is running.
     fn release(&mut self, pass: &Pass<'_>, service: &Service, slot: &Slot) -> bool {
         let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
-        self.serving
+        self.availability
             .get_or_insert_with(|| AvailabilityGuard::for_service(pass, service, config))
             .release(slot)
     }

@@ -53,11 +53,11 @@ fn start_due_run(now: i64, service: &mut Service, wake: &mut Wake) {
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(to_nanos);
     if let Some(time) = due.filter(|time| *time > now) {
-        return wake.at(time);
+        return wake.request_at(time);
     }
     let next = cron.next_after(now);
     status.next_run_at = next.map(from_nanos);
-    next.into_iter().for_each(|time| wake.at(time));
+    next.into_iter().for_each(|time| wake.request_at(time));
     let Some(due) = due else { return };
     let count = cron.count(due, now);
     let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);
@@ -103,7 +103,7 @@ fn stop_obsolete_runs(
     }
     to_stop.iter().for_each(|(id, desired)| pass.raise_desired_state(id, *desired));
     let blocked_until = free_at.filter(|time| *time > pass.now);
-    blocked_until.into_iter().for_each(|time| wake.at(time));
+    blocked_until.into_iter().for_each(|time| wake.request_at(time));
     blocked_until.is_none()
 }
 
@@ -186,9 +186,9 @@ fn advance(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     }
     let (state, message) = match progress.failure {
         None => (RunState::Complete, run.message.clone()),
-        Some(last) => {
+        Some(reason) => {
             let (done, total) = (progress.completed, progress.occupied.len());
-            (RunState::Failed, format!("{done} of {total} tasks completed; {last}"))
+            (RunState::Failed, format!("{done} of {total} tasks completed; {reason}"))
         }
     };
     if run.state() != state {

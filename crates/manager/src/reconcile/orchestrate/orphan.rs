@@ -17,7 +17,7 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wake: &mut Wak
     let mut orphaned = Vec::new();
     for task in pass.tasks_of_service(service_id).filter(|t| t.is_on_node()) {
         match pass.node(&task.node_id).and_then(orphan_deadline) {
-            Some(time) if time > pass.now => wake.at(time),
+            Some(time) if time > pass.now => wake.request_at(time),
             Some(_) => orphaned.push(task.id.clone()),
             None => {}
         }

@@ -20,7 +20,7 @@ use crate::reconcile::slot::{exited_unexpectedly, is_stop_first, slots, target_s
 
 /// Shuts down tasks that terminated or lost their node, and creates their replacements.
 pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
-    clock_skew::correct(pass, &service.id);
+    clock_skew::correct_timestamps(pass, &service.id);
     let by_slot: Vec<Vec<Task>> = slots(pass, &service.id)
         .into_values()
         .filter(|tasks| tasks.iter().any(|t| needs_attention(pass, t)))
@@ -72,7 +72,7 @@ fn restart_slot(
         && let Some(time) =
             terminated.last().and_then(|last| deferred_restart_time(pass, last, tasks))
     {
-        return wake.at(time);
+        return wake.request_at(time);
     }
     for task in &terminated {
         pass.raise_desired_state(&task.id, TaskState::Shutdown);
@@ -148,7 +148,7 @@ pub(crate) fn promote(pass: &mut Pass<'_>, service: &Service, wake: &mut Wake) {
                 .max();
             let start_after = task.start_after.as_ref().map(to_nanos);
             match start_after.max(free_at) {
-                Some(time) if time > pass.now => wake.at(time),
+                Some(time) if time > pass.now => wake.request_at(time),
                 // Restarts after a failure are limited by the restart policy instead of the update parallelism.
                 _ if has_predecessor && task.restart_count == 0 => {
                     let remaining = remaining

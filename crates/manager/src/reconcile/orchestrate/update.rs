@@ -114,8 +114,8 @@ pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize 
         // A slot without an old task, such as a newly added slot, replaces no task.
         SlotPhase::InProgress => {
             // A new task that was stopped by a node failure or drain has not started the slot's update.
-            let starts = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
-            !slot.old.is_empty() && slot.created.iter().any(starts)
+            let is_started = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
+            !slot.old.is_empty() && slot.created.iter().any(is_started)
         }
         SlotPhase::Idle | SlotPhase::Pending => false,
     };
@@ -152,7 +152,7 @@ impl<'s> Update<'s> {
         let phases: Vec<SlotPhase> = slots.iter().map(|slot| self.phase(pass, slot)).collect();
         for phase in &phases {
             if let SlotPhase::DelayedUntil(time) = phase {
-                wake.at(*time);
+                wake.request_at(*time);
             }
         }
         let capacity = |matches: &dyn Fn(&SlotUpdate, SlotPhase) -> bool| {
@@ -192,7 +192,8 @@ impl<'s> Update<'s> {
         slots: impl Iterator<Item = (&'p SlotUpdate, &'p SlotPhase)>,
         mut remaining: usize,
     ) -> Option<String> {
-        let mut serving = AvailabilityGuard::for_service(pass, self.service, Some(&self.config));
+        let mut availability =
+            AvailabilityGuard::for_service(pass, self.service, Some(&self.config));
         let mut last_serving = None;
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old.is_empty()) {
             let is_running = slot.new.iter().any(|t| t.state() == TaskState::Running);
@@ -201,7 +202,7 @@ impl<'s> Update<'s> {
             let frees_ports = *phase == SlotPhase::Pending
                 && slot.old.iter().any(|t| self.has_obsolete_host_port(t));
             let is_due = (frees_ports || slot.new.iter().any(is_ready)) && remaining > 0;
-            if !is_running && is_due && !serving.release(&slot.slot) {
+            if !is_running && is_due && !availability.release(&slot.slot) {
                 last_serving = last_serving.or_else(|| slot.old.last().map(Task::slot_name));
             } else if is_running || is_due {
                 remaining = remaining.saturating_sub(usize::from(!is_running));

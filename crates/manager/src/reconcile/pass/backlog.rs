@@ -44,7 +44,7 @@ impl Backlog {
         scope.retry_waiting = true;
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {
-            scope.services.extend(view.tasks_of_node(&node_id).map(|t| t.service_id.clone()));
+            scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id.clone()));
             scope.nodes_to_enforce.insert(node_id);
         }
         let global = view.all::<Service>().filter(|service| service.is_global());
@@ -68,9 +68,9 @@ impl Backlog {
 /// nodes change continuously.
 fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
     let pending: BTreeSet<&str> = pending.iter().map(String::as_str).collect();
-    let (carried_over, rest): (Vec<&str>, Vec<&str>) =
+    let (carried_over, remaining): (Vec<&str>, Vec<&str>) =
         all.into_iter().partition(|id| pending.contains(*id));
-    carried_over.into_iter().chain(rest).rev().map(str::to_owned).collect()
+    carried_over.into_iter().chain(remaining).rev().map(str::to_owned).collect()
 }
 
 /// Returns all service IDs, including deleted services that still have tasks, in priority order so that higher-priority

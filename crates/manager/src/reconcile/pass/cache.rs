@@ -41,7 +41,7 @@ impl PassCache {
             }
             if let (None, Some(node)) = (old, new) {
                 // Tasks that reference a new node were not indexed before.
-                view.tasks_of_node(&node.id).for_each(|task| cluster.put_task(task));
+                view.tasks_by_node(&node.id).for_each(|task| cluster.put_task(task));
             }
             self.addresses.replace(old, new);
         }

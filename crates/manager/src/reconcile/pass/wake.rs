@@ -6,7 +6,7 @@ pub(crate) struct Wake(Option<i64>);
 
 impl Wake {
     /// Requests a wake-up at `time`.
-    pub(crate) fn at(&mut self, time: i64) {
+    pub(crate) fn request_at(&mut self, time: i64) {
         self.0 = Some(self.0.map_or(time, |earliest| earliest.min(time)));
     }
 

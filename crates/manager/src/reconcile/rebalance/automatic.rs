@@ -56,7 +56,9 @@ fn is_due(view: &View, now: i64) -> bool {
     };
     enabled
         && view.all::<Node>().all(is_stable)
-        && view.tasks_desired(TaskState::Running).all(|t: &Task| t.eviction_reason.is_empty())
+        && view
+            .tasks_by_desired_state(TaskState::Running)
+            .all(|t: &Task| t.eviction_reason.is_empty())
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub(crate) fn retry(
 ) {
     let due = status_at(failed).saturating_add(restart_delay(pass, failed));
     if due > pass.now {
-        wake.at(due);
+        wake.request_at(due);
     } else {
         replace(pass, service, failed, desired, None);
     }

@@ -102,7 +102,7 @@ mod tests {
     }
 
     /// Releases each slot in order and returns the results.
-    fn released(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
+    fn release_all(slots: &[SlotAvailability], replace_all: bool) -> Vec<bool> {
         let numbered = (1..).map(slot).zip(slots.iter().copied());
         let mut guard = AvailabilityGuard::new(numbered.collect(), replace_all);
         (1..).map(slot).take(slots.len()).map(|slot| guard.release(&slot)).collect()
@@ -110,28 +110,28 @@ mod tests {
 
     #[test]
     fn stops_task_while_another_serves() {
-        assert_eq!(released(&[Serving, Serving, Serving], false), [true, true, false]);
-        assert_eq!(released(&[Serving, Serving, Starting], false), [true, false, true]);
+        assert_eq!(release_all(&[Serving, Serving, Serving], false), [true, true, false]);
+        assert_eq!(release_all(&[Serving, Serving, Starting], false), [true, false, true]);
     }
 
     #[test]
     fn last_serving_task_waits_for_starting_task() {
-        assert_eq!(released(&[Serving, Starting, Vacant], false), [false, true, true]);
+        assert_eq!(release_all(&[Serving, Starting, Vacant], false), [false, true, true]);
     }
 
     #[test]
     fn non_serving_tasks_stop_immediately() {
-        assert_eq!(released(&[Starting, Vacant, Starting], false), [true, true, true]);
+        assert_eq!(release_all(&[Starting, Vacant, Starting], false), [true, true, true]);
     }
 
     #[test]
     fn last_task_stops_if_none_is_starting() {
-        assert_eq!(released(&[Serving], false), [true]);
-        assert_eq!(released(&[Serving, Vacant, Vacant], false), [true, true, true]);
+        assert_eq!(release_all(&[Serving], false), [true]);
+        assert_eq!(release_all(&[Serving, Vacant, Vacant], false), [true, true, true]);
     }
 
     #[test]
     fn full_parallelism_stops_all_tasks() {
-        assert_eq!(released(&[Serving, Serving, Starting], true), [true, true, true]);
+        assert_eq!(release_all(&[Serving, Serving, Starting], true), [true, true, true]);
     }
 }

@@ -12,7 +12,7 @@ fn get_network(world: &World, id: &str) -> Network {
     world.store.view().get::<Network>(id).cloned().unwrap()
 }
 
-fn subnet(spec: &mut NetworkSpec, subnet: &str) {
+fn add_subnet(spec: &mut NetworkSpec, subnet: &str) {
     spec.ipam.push(IpamConfig { subnet: subnet.into(), ..Default::default() });
 }
 
@@ -38,7 +38,7 @@ fn assert_unique(world: &World) {
 fn allocates_vnis_and_subnets_starting_with_ingress() {
     let mut world = World::new(&["a"]);
     world.network("app", |_| {});
-    world.network("own", |s| subnet(s, "10.0.1.0/24"));
+    world.network("own", |s| add_subnet(s, "10.0.1.0/24"));
     world.run_passes();
     let subnet_and_gateway = |id| {
         let n = get_network(&world, id);
@@ -103,7 +103,7 @@ fn node_local_networks_need_no_addresses() {
         let mut world = World::new(&["a"]);
         world.service("web", 1, |s| on_network(s, name));
         world.converge();
-        assert_eq!(world.running("web"), 1, "{name}");
+        assert_eq!(world.running_count("web"), 1, "{name}");
         assert!(world.tasks("web")[0].networks.is_empty());
     }
 }
@@ -158,7 +158,7 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
 #[test]
 fn exhausted_network_is_reported_on_pending_tasks() {
     let mut world = World::new(&["a"]);
-    world.network("tiny", |s| subnet(s, "192.168.9.0/29"));
+    world.network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
     world.service("web", 5, |s| on_network(s, "tiny"));
     world.run_passes();
     let waiting: Vec<Task> =
@@ -176,7 +176,10 @@ fn exhausted_network_is_reported_on_pending_tasks() {
     let freed = world.tasks("web").into_iter().find(|t| t.state() == TaskState::Running).unwrap();
     world.report(&freed.id, TaskState::Complete);
     world.converge();
-    assert_eq!(world.live("web").iter().filter(|t| t.state() == TaskState::Pending).count(), 2);
+    assert_eq!(
+        world.live_tasks("web").iter().filter(|t| t.state() == TaskState::Pending).count(),
+        2
+    );
     assert_unique(&world);
 }
 
@@ -201,10 +204,10 @@ fn released_addresses_are_reused_last() {
     world.network("app", |_| {});
     world.service("web", 1, |s| on_network(s, "app"));
     world.converge();
-    let first = world.live("web").remove(0);
+    let first = world.live_tasks("web").remove(0);
     world.report(&first.id, TaskState::Failed);
     world.converge();
-    let second = world.live("web").remove(0);
+    let second = world.live_tasks("web").remove(0);
     assert_ne!(first.networks[0].address, second.networks[0].address);
 }
 
@@ -259,7 +262,7 @@ fn macvlan_skips_host_addresses_and_virtual_ips() {
     });
     world.network("lan", |s| {
         s.driver = "macvlan".into();
-        subnet(s, "192.0.2.0/29");
+        add_subnet(s, "192.0.2.0/29");
     });
     world.service("web", 1, |s| on_network(s, "lan"));
     world.run_passes();
@@ -279,30 +282,30 @@ fn conflicting_published_port_is_not_allocated_twice() {
     // `control` would reject this, so write it directly to the store.
     world.service("new", 1, |spec| publish(spec, 80, 8080));
     world.converge();
-    assert_eq!((world.running("old"), world.running("new")), (1, 0));
-    let waiting = world.tasks("new").remove(0).status.unwrap().message;
-    assert!(waiting.contains("port 8080 is already published by service old"), "{waiting}");
+    assert_eq!((world.running_count("old"), world.running_count("new")), (1, 0));
+    let message = world.tasks("new").remove(0).status.unwrap().message;
+    assert!(message.contains("port 8080 is already published by service old"), "{message}");
     world.remove::<Service>("old");
     world.converge();
-    assert_eq!(world.running("new"), 1);
+    assert_eq!(world.running_count("new"), 1);
 }
 
 #[test]
 fn manual_expansion_unblocks_tasks_and_keeps_addresses() {
     for expanded in [&["192.168.9.0/29", "10.77.0.0/29"][..], &["192.168.9.0/28"]] {
         let mut world = World::new(&["a"]);
-        world.network("tiny", |s| subnet(s, "192.168.9.0/29"));
+        world.network("tiny", |s| add_subnet(s, "192.168.9.0/29"));
         world.service("web", 5, |s| on_network(s, "tiny"));
         world.converge();
-        assert_eq!(world.running("web"), 3);
+        assert_eq!(world.running_count("web"), 3);
         let before = addresses(&world);
         world.edit::<Network>("tiny", |n| {
             let spec = n.spec.as_mut().unwrap();
             spec.ipam.clear();
-            expanded.iter().for_each(|text| subnet(spec, text));
+            expanded.iter().for_each(|text| add_subnet(spec, text));
         });
         world.converge();
-        assert_eq!(world.running("web"), 5, "{expanded:?}");
+        assert_eq!(world.running_count("web"), 5, "{expanded:?}");
         let after = addresses(&world);
         assert!(before.iter().all(|a| after.contains(a)), "{before:?} {after:?}");
         assert_unique(&world);
@@ -331,9 +334,9 @@ fn automatic_expansion_doubles_size_and_keeps_addresses() {
         (4, &["10.0.0.8/29", "10.0.0.24/29"][..]),
         (30, &["10.0.0.8/29", "10.0.0.24/29", "10.0.0.32/28", "10.0.0.64/27"][..]),
     ] {
-        world.update("web", |s| s.mode = Some(self::replicas(replicas)));
+        world.update("web", |s| s.mode = Some(self::replicated_mode(replicas)));
         world.converge();
-        assert_eq!(world.running("web"), replicas as usize);
+        assert_eq!(world.running_count("web"), replicas as usize);
         assert_eq!(subnets(&world), expected);
     }
     let after = addresses(&world);
@@ -356,7 +359,7 @@ fn ingress_network_expands_for_hundreds_of_services() {
         world.service(&format!("web{n}"), 1, |s| publish(s, 80, 0));
     }
     world.converge();
-    assert!((0..300).all(|n| world.running(&format!("web{n}")) == 1));
+    assert!((0..300).all(|n| world.running_count(&format!("web{n}")) == 1));
     assert_eq!(get_network(&world, "ingress").subnets().len(), 3);
     assert_unique(&world);
 }
@@ -408,7 +411,7 @@ fn ipv6_networks_get_subnets_from_cluster_pool() {
     world.network("two", |s| s.ipv6 = true);
     world.network("own", |s| {
         s.ipv6 = true;
-        subnet(s, "fd00:7::/64");
+        add_subnet(s, "fd00:7::/64");
     });
     world.network("four", |_| {});
     world.run_passes();
@@ -434,7 +437,7 @@ fn ipv6_networks_get_subnets_from_cluster_pool() {
 #[test]
 fn usage_projection_matches_actual_allocation() {
     let mut world = World::new(&["a", "b", "c"]);
-    world.network("app", |s| subnet(s, "10.7.0.0/28"));
+    world.network("app", |s| add_subnet(s, "10.7.0.0/28"));
     world.service("web", 1, |s| on_network(s, "app"));
     world.converge();
     let service = world.get_service("web");
@@ -446,13 +449,13 @@ fn usage_projection_matches_actual_allocation() {
     assert_eq!(ingress.additional_tasks, 0);
     let pool = usage.pools.iter().find(|p| p.pool == "10.0.0.0/8").unwrap();
     assert_eq!((pool.prefix_length, pool.subnets, pool.free), (24, 65_536, 65_536 - 2));
-    world.update("web", |s| s.mode = Some(replicas(9)));
+    world.update("web", |s| s.mode = Some(replicated_mode(9)));
     world.converge();
     let usage = crate::reconcile::usage(&world.store.view(), None);
     let app = usage.networks.iter().find(|n| n.name == "app").unwrap();
     assert_eq!(app.free, 0, "usage should match the projection");
 }
 
-fn replicas(replicas: u64) -> swarm_api::service_spec::Mode {
+fn replicated_mode(replicas: u64) -> swarm_api::service_spec::Mode {
     swarm_api::service_spec::Mode::Replicated(swarm_api::ReplicatedMode { replicas })
 }

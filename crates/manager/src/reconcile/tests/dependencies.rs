@@ -14,7 +14,7 @@ fn job(spec: &mut ServiceSpec) {
     spec.mode = Some(service_spec::Mode::ReplicatedJob(mode));
 }
 
-fn reason(world: &World, service: &str) -> String {
+fn status_message(world: &World, service: &str) -> String {
     world.tasks(service)[0].status.clone().unwrap().message
 }
 
@@ -23,15 +23,15 @@ fn tasks_wait_for_dependency_and_report_reason() {
     let mut world = World::new(&["a"]);
     world.service("web", 2, depends_on("db", DependencyCondition::ServiceHealthy));
     world.converge();
-    assert_eq!(reason(&world, "web"), "waiting for service db to be created");
+    assert_eq!(status_message(&world, "web"), "waiting for service db to be created");
     world.service("db", 1, |_| {});
     world.run_passes();
-    assert_eq!(reason(&world, "web"), "waiting for db to be healthy");
+    assert_eq!(status_message(&world, "web"), "waiting for db to be healthy");
     world.report(&world.tasks("db")[0].id, TaskState::Starting);
     world.run_passes();
-    assert_eq!(world.running("web"), 0);
+    assert_eq!(world.running_count("web"), 0);
     world.converge();
-    assert_eq!(world.running("web"), 2);
+    assert_eq!(world.running_count("web"), 2);
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn restart_does_not_wait_for_dependency() {
     world.remove::<Service>("db");
     world.report(&world.tasks("web")[0].id, TaskState::Failed);
     world.advance(20);
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
@@ -52,22 +52,22 @@ fn update_waits_for_dependency_job_to_complete() {
     world.service("migrate", 1, job);
     world.service("web", 2, depends_on("migrate", DependencyCondition::ServiceCompleted));
     world.converge();
-    assert_eq!(reason(&world, "web"), "waiting for migrate to complete");
+    assert_eq!(status_message(&world, "web"), "waiting for migrate to complete");
     world.finish("migrate");
     world.converge();
-    let before: Vec<String> = world.live("web").into_iter().map(|t| t.id).collect();
+    let before: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
     assert_eq!(before.len(), 2);
     world.set_image("migrate", "app:2");
     let now = world.now;
     world.edit::<Service>("migrate", |s| crate::reconcile::job::start_run(s, now, ""));
     world.set_image("web", "app:2");
     world.advance(60);
-    let during: Vec<String> = world.live("web").into_iter().map(|t| t.id).collect();
+    let during: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
     assert_eq!(during, before);
     let status = world.get_service("web").update_status.unwrap();
     assert_eq!(status.message, "update in progress: waiting for migrate to complete");
     world.finish("migrate");
     world.advance(60);
     assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
-    assert!(world.live("web").iter().all(|t| !before.contains(&t.id)));
+    assert!(world.live_tasks("web").iter().all(|t| !before.contains(&t.id)));
 }

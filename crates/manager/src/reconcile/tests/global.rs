@@ -3,7 +3,7 @@
 use super::*;
 
 fn nodes(world: &World) -> Vec<String> {
-    let mut nodes: Vec<String> = world.live("agent").into_iter().map(|t| t.node_id).collect();
+    let mut nodes: Vec<String> = world.live_tasks("agent").into_iter().map(|t| t.node_id).collect();
     nodes.sort();
     nodes
 }
@@ -46,12 +46,12 @@ fn failed_task_restarts_on_same_node_after_delay() {
     let mut world = World::new(&["a", "b"]);
     world.service("agent", 0, as_global);
     world.converge();
-    let failed = world.live("agent").remove(0);
+    let failed = world.live_tasks("agent").remove(0);
     world.report(&failed.id, TaskState::Failed);
     world.advance(4);
-    assert_eq!(world.running("agent"), 1);
+    assert_eq!(world.running_count("agent"), 1);
     world.advance(1);
-    assert_eq!((world.running("agent"), nodes(&world)), (2, vec!["a".into(), "b".into()]));
+    assert_eq!((world.running_count("agent"), nodes(&world)), (2, vec!["a".into(), "b".into()]));
 }
 
 #[test]
@@ -59,12 +59,12 @@ fn task_survives_node_outage() {
     let mut world = World::new(&["a", "b"]);
     world.service("agent", 0, as_global);
     world.converge();
-    let before: Vec<String> = world.live("agent").into_iter().map(|t| t.id).collect();
+    let before: Vec<String> = world.live_tasks("agent").into_iter().map(|t| t.id).collect();
     world.set_state("b", NodeState::NodeDown);
     world.converge();
     world.set_state("b", NodeState::NodeReady);
     world.converge();
-    let after: Vec<String> = world.live("agent").into_iter().map(|t| t.id).collect();
+    let after: Vec<String> = world.live_tasks("agent").into_iter().map(|t| t.id).collect();
     assert_eq!(before, after);
 }
 
@@ -92,5 +92,5 @@ fn updates_nodes_sequentially() {
     world.advance(60);
     assert_eq!(world.update_state("agent"), UpdateState::UpdateCompleted);
     assert_eq!(nodes(&world), ["a", "b", "c"]);
-    assert!(world.live("agent").iter().all(|t| t.spec_version == 2));
+    assert!(world.live_tasks("agent").iter().all(|t| t.spec_version == 2));
 }

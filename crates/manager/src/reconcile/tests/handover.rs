@@ -68,13 +68,13 @@ fn start_first_falls_back_to_stop_first_without_capacity() {
             configure(s);
         });
         world.converge();
-        assert_eq!(world.running("web"), 2, "{case}");
+        assert_eq!(world.running_count("web"), 2, "{case}");
         world.set_image("web", "app:2");
         let mut min_running = 2;
         for _ in 0..60 {
             let plan = world.run_passes();
             world.run_agents();
-            min_running = min_running.min(world.running("web"));
+            min_running = min_running.min(world.running_count("web"));
             world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
         }
         assert_eq!(images(&world), ["app:2"; 2], "{case}");
@@ -107,18 +107,18 @@ fn old_task_stops_only_after_replacement_is_ready() {
         world.converge();
         world.set_image("web", "missing:1");
         world.run_passes();
-        let next = world.live("web").into_iter().find(|t| t.spec_version > 1).unwrap();
+        let next = world.live_tasks("web").into_iter().find(|t| t.spec_version > 1).unwrap();
         assert_eq!((next.state(), next.desired_state()), (TaskState::Assigned, TaskState::Ready));
-        assert_eq!(world.running("web"), 1, "{case}");
+        assert_eq!(world.running_count("web"), 1, "{case}");
         world.report(&next.id, TaskState::Rejected);
         world.advance(600);
-        assert_eq!(world.running("web"), 1, "{case}");
+        assert_eq!(world.running_count("web"), 1, "{case}");
         assert_eq!(images(&world), ["app:1"], "{case}");
         assert_eq!(world.update_state("web"), UpdateState::UpdatePaused);
         world.set_image("web", "app:2");
         world.advance(60);
         assert_eq!(images(&world), ["app:2"], "{case}");
-        assert_eq!(world.running("web"), 1, "{case}");
+        assert_eq!(world.running_count("web"), 1, "{case}");
     }
 }
 
@@ -129,13 +129,13 @@ fn continue_on_failure_retries_with_restart_backoff() {
     world.set_image("web", "missing:1");
     for _ in 0..40 {
         world.run_passes();
-        let next = |t: &Task| t.spec_version > 1 && t.state() == TaskState::Assigned;
-        for task in world.live("web").iter().filter(|t| next(t)) {
+        let is_new = |t: &Task| t.spec_version > 1 && t.state() == TaskState::Assigned;
+        for task in world.live_tasks("web").iter().filter(|t| is_new(t)) {
             world.report(&task.id, TaskState::Rejected);
         }
         world.now += SECOND;
     }
-    assert_eq!(world.running("web"), 2);
+    assert_eq!(world.running_count("web"), 2);
     let attempts: u32 = world.tasks("web").iter().map(|t| t.restart_count).max().unwrap();
     assert!((3..15).contains(&attempts), "{attempts} attempts in 40 s");
 }
@@ -154,7 +154,7 @@ fn unschedulable_slot_keeps_old_task_without_blocking() {
     });
     world.advance(60);
     assert_eq!(images(&world).iter().filter(|i| *i == "app:1").count(), 1);
-    assert_eq!(world.running("web"), 2);
+    assert_eq!(world.running_count("web"), 2);
     assert_eq!(world.update_state("web"), UpdateState::Updating, "update should wait for a node");
     world.node("c");
     world.update("web", |s| template(s).placement = None);
@@ -179,7 +179,7 @@ fn swapping_host_ports_does_not_deadlock() {
     world.update("green", host_port(1));
     world.advance(60);
     for (name, port) in [("blue", 2), ("green", 1)] {
-        let task = world.live(name).remove(0);
+        let task = world.live_tasks(name).remove(0);
         assert_eq!(task.state(), TaskState::Running, "{name}");
         assert_eq!(task.endpoint.unwrap().ports[0].published, port);
     }
@@ -198,7 +198,7 @@ fn replacement_reuses_address_in_full_network() {
         set_update_config(s, one_by_one());
     });
     world.converge();
-    assert_eq!(world.running("web"), 3);
+    assert_eq!(world.running_count("web"), 3);
     world.set_image("web", "app:2");
     world.advance(60);
     assert_eq!(images(&world), ["app:2"; 3]);
@@ -210,7 +210,7 @@ fn reject_missing(world: &World) {
         let image = &t.spec.as_ref().unwrap().container.as_ref().unwrap().image;
         t.state() == TaskState::Assigned && image.starts_with("missing")
     };
-    for task in world.live("web").iter().filter(|t| is_missing(t)) {
+    for task in world.live_tasks("web").iter().filter(|t| is_missing(t)) {
         world.report(&task.id, TaskState::Rejected);
     }
 }
@@ -235,7 +235,7 @@ proptest! {
             set_update_config(s, UpdateConfig { order: start_first.into(), ..one_by_one() });
         });
         world.converge();
-        prop_assert_eq!(world.running("web"), 3);
+        prop_assert_eq!(world.running_count("web"), 3);
         for (number, (exists, ticks)) in steps.iter().enumerate() {
             let name = if *exists { "app" } else { "missing" };
             world.set_image("web", &format!("{name}:{number}"));
@@ -243,14 +243,14 @@ proptest! {
                 world.run_passes();
                 reject_missing(&world);
                 world.run_agents();
-                prop_assert!(world.running("web") >= 2, "{:#?}", world.tasks("web"));
+                prop_assert!(world.running_count("web") >= 2, "{:#?}", world.tasks("web"));
                 world.now += SECOND;
             }
         }
         world.set_image("web", "app:last");
         world.advance(600);
         prop_assert_eq!(images(&world), ["app:last"; 3]);
-        prop_assert_eq!(world.running("web"), 3);
+        prop_assert_eq!(world.running_count("web"), 3);
         prop_assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
     }
 }
@@ -264,20 +264,23 @@ fn pending_tasks_honor_parallelism_once_scheduled() {
         placement.constraints = vec!["node.labels.new==yes".into()];
     });
     world.advance(60);
-    assert_eq!(world.running("web"), 4, "old tasks should keep running");
+    assert_eq!(world.running_count("web"), 4, "old tasks should keep running");
     world.label("a", "new", "yes");
     let is_starting =
         |t: &&Task| t.desired_state() == TaskState::Running && t.state() < TaskState::Running;
     let mut max_starting = 0;
     for _ in 0..60 {
         let plan = world.run_passes();
-        max_starting = max_starting.max(world.live("web").iter().filter(is_starting).count());
+        max_starting = max_starting.max(world.live_tasks("web").iter().filter(is_starting).count());
         world.run_agents();
         world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
     }
     assert_eq!(max_starting, 1);
-    assert_eq!(world.running("web"), 4);
-    assert!(world.live("web").iter().all(|t| t.node_id == "a"), "all tasks should be replaced");
+    assert_eq!(world.running_count("web"), 4);
+    assert!(
+        world.live_tasks("web").iter().all(|t| t.node_id == "a"),
+        "all tasks should be replaced"
+    );
 }
 
 #[test]
@@ -291,7 +294,7 @@ fn start_first_task_is_replaced_after_node_loss() {
         world.converge();
         world.set_image("web", "app:2");
         world.run_passes();
-        let tasks = world.live("web");
+        let tasks = world.live_tasks("web");
         let new = tasks.iter().find(|t| t.spec_version > 1).expect("update should have started");
         assert_eq!(new.desired_state(), TaskState::Running);
         match event {

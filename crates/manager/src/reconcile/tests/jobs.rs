@@ -36,7 +36,7 @@ fn runs(world: &World, service: &str) -> Vec<JobRun> {
 }
 
 /// Returns the job's active tasks.
-fn live(world: &World, service: &str) -> Vec<Task> {
+fn live_job_tasks(world: &World, service: &str) -> Vec<Task> {
     let mut tasks = world.tasks(service);
     tasks.retain(|t| t.desired_state() <= TaskState::Complete && !t.is_terminal());
     tasks
@@ -61,7 +61,7 @@ fn honors_total_completions_and_max_concurrent() {
         world.converge();
         let completed =
             world.tasks("sum").iter().filter(|t| t.state() == TaskState::Complete).count();
-        assert_eq!((completed, world.running("sum")), (done, running));
+        assert_eq!((completed, world.running_count("sum")), (done, running));
         assert_eq!(states(&world, "sum"), [RunState::Active]);
         world.finish("sum");
     }
@@ -86,8 +86,8 @@ fn job_fails_after_task_exhausts_retries() {
     world.converge();
     assert_eq!(states(&world, "sum"), [RunState::Active]);
     world.advance(10);
-    assert_eq!(world.running("sum"), 2);
-    let retry = live(&world, "sum").into_iter().find(|t| t.slot == first.slot).unwrap();
+    assert_eq!(world.running_count("sum"), 2);
+    let retry = live_job_tasks(&world, "sum").into_iter().find(|t| t.slot == first.slot).unwrap();
     world.report(&retry.id, TaskState::Failed);
     world.converge();
     world.finish("sum");
@@ -103,7 +103,7 @@ fn failing_job_has_bounded_task_history() {
     world.service("sum", 1, job(1, 1));
     for _ in 0..20 {
         world.advance(600);
-        let live = live(&world, "sum").remove(0);
+        let live = live_job_tasks(&world, "sum").remove(0);
         world.report(&live.id, TaskState::Failed);
     }
     world.converge();
@@ -116,13 +116,13 @@ fn job_task_moves_off_down_or_drained_node() {
     world.service("sum", 1, job(1, 1));
     world.converge();
     for case in [0, 1] {
-        let node = live(&world, "sum")[0].node_id.clone();
+        let node = live_job_tasks(&world, "sum")[0].node_id.clone();
         match case {
             0 => world.set_state(&node, NodeState::NodeDown),
             _ => world.set_availability(&node, NodeAvailability::Drain),
         }
         world.converge();
-        let live = live(&world, "sum");
+        let live = live_job_tasks(&world, "sum");
         assert_eq!(live.len(), 1);
         assert_ne!(live[0].node_id, node);
         assert_eq!(live[0].state(), TaskState::Running);
@@ -140,7 +140,7 @@ fn global_job_runs_once_per_node_including_new_nodes() {
     world.node("c");
     world.converge();
     assert_eq!(states(&world, "clean"), [RunState::Active]);
-    assert_eq!(world.running("clean"), 1);
+    assert_eq!(world.running_count("clean"), 1);
     world.finish("clean");
     world.advance(60);
     assert_eq!(states(&world, "clean"), [RunState::Complete]);
@@ -169,7 +169,7 @@ fn scheduled_job_runs_when_due_and_prunes_history() {
     assert!(world.tasks("backup").is_empty());
     for _ in 0..8 {
         world.advance(60);
-        assert_eq!(world.running("backup"), 1);
+        assert_eq!(world.running_count("backup"), 1);
         world.finish("backup");
     }
     world.converge();
@@ -189,7 +189,7 @@ fn overlapping_run_follows_concurrency_policy() {
         world.service("backup", 1, scheduled("* * * * *", concurrency));
         world.advance(180);
         assert_eq!(states(&world, "backup"), expected, "{concurrency:?}");
-        assert_eq!(world.running("backup"), running, "{concurrency:?}");
+        assert_eq!(world.running_count("backup"), running, "{concurrency:?}");
         let skipped: u64 = runs(&world, "backup").iter().map(|run| run.skipped).sum();
         assert_eq!(skipped, if concurrency == Concurrency::Forbid { 2 } else { 0 });
     }

@@ -10,7 +10,7 @@ fn orphans_tasks_after_one_day() {
     world.service("web", 1, |_| {});
     world.service("agent", 0, as_global);
     world.converge();
-    let tasks: Vec<Task> = ["web", "agent"].iter().flat_map(|s| world.live(s)).collect();
+    let tasks: Vec<Task> = ["web", "agent"].iter().flat_map(|s| world.live_tasks(s)).collect();
     assert_eq!(tasks.len(), 2);
     let states = |world: &World| -> Vec<TaskState> {
         let view = world.store.view();
@@ -24,7 +24,7 @@ fn orphans_tasks_after_one_day() {
     world.set_state("a", NodeState::NodeReady);
     world.converge();
     assert_eq!(
-        (world.running("web"), world.running("agent")),
+        (world.running_count("web"), world.running_count("agent")),
         (1, 1),
         "replacements should be running"
     );

@@ -4,7 +4,7 @@ use swarm_api::{GenericResource, ResourceRequirements, Resources};
 
 use super::*;
 
-fn reserve(spec: &mut ServiceSpec, memory_bytes: i64) {
+fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
     template(spec).resources = Some(ResourceRequirements { reservations, ..Default::default() });
 }
@@ -21,7 +21,7 @@ fn unschedulable_task_reports_reason_until_node_fits() {
     let mut world = World::new(&["a", "b"]);
     set_memory(&world, "a", 10);
     set_memory(&world, "b", 10);
-    world.service("web", 1, |s| reserve(s, 100));
+    world.service("web", 1, |s| reserve_memory(s, 100));
     let plan = world.pass();
     assert!(plan.waiting.contains("web"));
     let task = world.tasks("web").remove(0);
@@ -43,11 +43,11 @@ fn global_task_waits_for_resources_on_its_node() {
     set_memory(&world, "b", 200);
     world.service("agent", 0, |s| {
         as_global(s);
-        reserve(s, 100);
+        reserve_memory(s, 100);
     });
     world.converge();
     let status = |world: &World, node: &str| {
-        let task = world.live("agent").into_iter().find(|t| t.node_id == node).unwrap();
+        let task = world.live_tasks("agent").into_iter().find(|t| t.node_id == node).unwrap();
         (task.state(), task.status.unwrap().message)
     };
     let message = "no suitable node (insufficient resources on 1 node)".to_owned();
@@ -72,13 +72,13 @@ fn task_with_volume_returns_to_previous_node() {
         ["a", "b"].iter().for_each(|node| set_memory(&world, node, 100));
         world.service("db", 1, |s| {
             // A node cannot fit two of these tasks.
-            reserve(s, 60);
+            reserve_memory(s, 60);
             if has_volume {
                 with_volume(s);
             }
         });
         world.converge();
-        let first_node = world.live("db").remove(0).node_id;
+        let first_node = world.live_tasks("db").remove(0).node_id;
         // Make the other node the less loaded one.
         world.service("web", 3, |s| {
             template(s).placement.get_or_insert_default().constraints =
@@ -86,13 +86,13 @@ fn task_with_volume_returns_to_previous_node() {
         });
         world.converge();
         match event {
-            "fails" => world.report(&world.live("db")[0].id, TaskState::Failed),
+            "fails" => world.report(&world.live_tasks("db")[0].id, TaskState::Failed),
             "is updated" => world.set_image("db", "app:2"),
             "is drained" => world.set_availability(&first_node, NodeAvailability::Drain),
             _ => world.set_state(&first_node, NodeState::NodeDown),
         }
         world.advance(60);
-        let live = world.live("db");
+        let live = world.live_tasks("db");
         assert_eq!((live.len(), live[0].state()), (1, TaskState::Running), "{event}");
         assert_eq!(live[0].node_id == first_node, same_node, "{event}, volume: {has_volume}");
     }
@@ -107,13 +107,13 @@ fn one_writer_volume_allows_one_task_per_node() {
         mount.volume_labels.insert("swarm.sharing".into(), "onewriter".into());
     });
     world.converge();
-    assert_eq!(world.running("db"), 2);
-    let waiting = world.live("db").into_iter().find(|t| t.node_id.is_empty()).unwrap();
+    assert_eq!(world.running_count("db"), 2);
+    let waiting = world.live_tasks("db").into_iter().find(|t| t.node_id.is_empty()).unwrap();
     let message = "no suitable node (single-writer volume already in use on 2 nodes)";
     assert_eq!(waiting.status.unwrap().message, message);
     world.set_image("db", "app:2");
     world.advance(60);
-    assert_eq!(world.running("db"), 2);
+    assert_eq!(world.running_count("db"), 2);
 }
 
 #[test]
@@ -132,8 +132,8 @@ fn evicts_tasks_that_violate_constraints() {
     assert_eq!(old.state(), TaskState::Rejected);
     assert_eq!(old.status.unwrap().message, "assigned node no longer meets constraints");
     world.converge();
-    assert_eq!(world.live("web")[0].node_id, "b");
-    assert_eq!(world.running("web"), 1, "eviction should not incur a restart delay");
+    assert_eq!(world.live_tasks("web")[0].node_id, "b");
+    assert_eq!(world.running_count("web"), 1, "eviction should not incur a restart delay");
 }
 
 #[test]
@@ -147,17 +147,17 @@ fn does_not_enforce_constraints_on_paused_node() {
     world.set_availability("a", NodeAvailability::Pause);
     world.label("a", "disk", "hdd");
     world.converge();
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
     world.set_availability("a", NodeAvailability::Active);
     world.converge();
-    assert_eq!(world.running("web"), 0);
+    assert_eq!(world.running_count("web"), 0);
 }
 
 #[test]
 fn shrunken_node_keeps_oldest_tasks() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 100);
-    world.service("web", 2, |s| reserve(s, 50));
+    world.service("web", 2, |s| reserve_memory(s, 50));
     world.converge();
     set_memory(&world, "a", 60);
     world.converge();
@@ -170,11 +170,11 @@ fn shrunken_node_keeps_oldest_tasks() {
 fn update_replaces_pending_tasks() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 10);
-    world.service("web", 2, |s| reserve(s, 100));
+    world.service("web", 2, |s| reserve_memory(s, 100));
     world.run_passes();
-    world.update("web", |s| reserve(s, 5));
+    world.update("web", |s| reserve_memory(s, 5));
     world.advance(120);
-    assert_eq!(world.running("web"), 2);
+    assert_eq!(world.running_count("web"), 2);
     assert!(world.tasks("web").iter().all(|t| t.state() != TaskState::Pending));
 }
 
@@ -182,20 +182,20 @@ fn update_replaces_pending_tasks() {
 fn preempts_lower_priority_tasks_only_if_enabled() {
     let mut world = World::new(&["a"]);
     set_memory(&world, "a", 100);
-    world.service("low", 2, |s| reserve(s, 50));
+    world.service("low", 2, |s| reserve_memory(s, 50));
     world.converge();
     world.service("high", 1, |s| {
-        reserve(s, 50);
+        reserve_memory(s, 50);
         s.priority = 5;
     });
     world.advance(60);
-    assert_eq!((world.running("low"), world.running("high")), (2, 0));
+    assert_eq!((world.running_count("low"), world.running_count("high")), (2, 0));
     world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().preemption = true);
     world.run_passes();
     let message = world.tasks("high")[0].status.clone().unwrap().message;
     assert_eq!(message, "waiting for tasks to stop on a");
     world.advance(60);
-    assert_eq!((world.running("low"), world.running("high")), (1, 1));
+    assert_eq!((world.running_count("low"), world.running_count("high")), (1, 1));
     let displaced: Vec<Task> =
         world.tasks("low").into_iter().filter(|t| !t.eviction_reason.is_empty()).collect();
     assert_eq!(displaced.len(), 1, "only one task should be preempted");
@@ -203,7 +203,7 @@ fn preempts_lower_priority_tasks_only_if_enabled() {
     // The preempted task runs again when resources become available.
     set_memory(&world, "a", 200);
     world.advance(60);
-    assert_eq!(world.running("low"), 2);
+    assert_eq!(world.running_count("low"), 2);
 }
 
 #[test]
@@ -219,14 +219,14 @@ fn assigns_and_revokes_named_generic_resources() {
     };
     set_gpus(&world, &["A", "B"]);
     world.service("train", 2, |s| {
-        reserve(s, 0);
+        reserve_memory(s, 0);
         let reserved = template(s).resources.as_mut().unwrap().reservations.as_mut().unwrap();
         reserved.generic = vec![GenericResource { kind: "gpu".into(), names: vec![], count: 1 }];
     });
     world.converge();
     let claims = |world: &World| {
         let mut names: Vec<String> = world
-            .live("train")
+            .live_tasks("train")
             .iter()
             .flat_map(|t| t.assigned_generic_resources[0].names.clone())
             .collect();

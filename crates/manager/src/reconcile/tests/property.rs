@@ -190,7 +190,7 @@ proptest! {
         let mut spec = world.get_service("web").spec.unwrap();
         let image = template(&mut spec).container.as_ref().unwrap().image.clone();
         let Some(service_spec::Mode::Replicated(mode)) = spec.mode else { unreachable!() };
-        prop_assert_eq!(world.running("web") as u64, mode.replicas);
+        prop_assert_eq!(world.running_count("web") as u64, mode.replicas);
         prop_assert!(running_per_slot(&world).values().all(|n| *n == 1));
         prop_assert!(updates::images(&world).iter().all(|actual| *actual == image),
             "update did not complete");

@@ -13,7 +13,8 @@ fn rebalance(world: &World) -> usize {
 }
 
 fn node_ids(world: &World, service: &str) -> Vec<String> {
-    let mut node_ids: Vec<String> = world.live(service).into_iter().map(|t| t.node_id).collect();
+    let mut node_ids: Vec<String> =
+        world.live_tasks(service).into_iter().map(|t| t.node_id).collect();
     node_ids.sort();
     node_ids
 }
@@ -29,7 +30,7 @@ fn moves_tasks_to_new_node_without_losing_replicas() {
     assert_eq!(rebalance(&world), 2);
     for _ in 0..10 {
         world.run_passes();
-        assert!(world.running("web") >= 4);
+        assert!(world.running_count("web") >= 4);
         world.run_agents();
     }
     world.advance(60);

@@ -36,7 +36,7 @@ fn reuses_lowest_free_slot_numbers() {
     world.remove::<Task>(&second.id);
     scale(&world, "web", 4);
     world.converge();
-    assert_eq!(slots(&world.live("web")), [1, 2, 3, 4]);
+    assert_eq!(slots(&world.live_tasks("web")), [1, 2, 3, 4]);
 }
 
 #[test]
@@ -47,10 +47,10 @@ fn scale_down_removes_from_most_loaded_node() {
     world.node("b");
     scale(&world, "web", 4);
     world.converge();
-    assert_eq!(world.live("web").iter().filter(|t| t.node_id == "b").count(), 1);
+    assert_eq!(world.live_tasks("web").iter().filter(|t| t.node_id == "b").count(), 1);
     scale(&world, "web", 2);
     world.converge();
-    let remaining = world.live("web");
+    let remaining = world.live_tasks("web");
     assert_eq!(slots(&remaining), [1, 4]);
     assert_eq!(world.tasks("web").len(), 2, "removed tasks should be deleted after stopping");
 }
@@ -64,10 +64,10 @@ fn scale_down_removes_pending_tasks_first() {
     world.converge();
     scale(&world, "web", 4);
     world.converge();
-    assert_eq!(world.live("web").len(), 4);
+    assert_eq!(world.live_tasks("web").len(), 4);
     scale(&world, "web", 2);
     world.converge();
-    assert_eq!(slots(&world.live("web")), [1, 2]);
+    assert_eq!(slots(&world.live_tasks("web")), [1, 2]);
     assert_eq!(world.tasks("web").len(), 2);
 }
 
@@ -103,17 +103,17 @@ fn down_node_tasks_are_replaced_and_later_stopped() {
     world.converge();
     world.set_state("b", NodeState::NodeDown);
     world.converge();
-    let live = world.live("web");
+    let live = world.live_tasks("web");
     assert!(live.iter().all(|t| t.node_id == "a" && t.state() == TaskState::Running));
     assert_eq!(slots(&live), [1, 2]);
     assert_eq!(
-        world.running("web"),
+        world.running_count("web"),
         3,
         "task on the down node should still be reported as running"
     );
     world.set_state("b", NodeState::NodeReady);
     world.converge();
-    assert_eq!(world.running("web"), 2);
+    assert_eq!(world.running_count("web"), 2);
 }
 
 #[test]
@@ -123,12 +123,13 @@ fn drain_moves_tasks_and_pause_keeps_them() {
     world.converge();
     world.set_availability("a", NodeAvailability::Drain);
     world.converge();
-    assert!(world.live("web").iter().all(|t| t.node_id == "b"));
+    assert!(world.live_tasks("web").iter().all(|t| t.node_id == "b"));
     world.set_availability("a", NodeAvailability::Active);
     world.set_availability("b", NodeAvailability::Pause);
     scale(&world, "web", 5);
     world.converge();
-    let count_on = |node: &str| world.live("web").iter().filter(|t| t.node_id == node).count();
+    let count_on =
+        |node: &str| world.live_tasks("web").iter().filter(|t| t.node_id == node).count();
     assert_eq!((count_on("a"), count_on("b")), (1, 4));
 }
 
@@ -146,9 +147,13 @@ fn drain_honors_update_parallelism() {
         world.run_passes();
         let is_ready = |t: &&Task| t.desired_state() == TaskState::Ready;
         assert_eq!(world.tasks("web").iter().filter(is_ready).count(), expected, "{parallelism}");
-        assert_eq!(world.running("web"), 5, "old tasks should run until replacements are ready");
+        assert_eq!(
+            world.running_count("web"),
+            5,
+            "old tasks should run until replacements are ready"
+        );
         world.converge();
-        assert!(world.live("web").iter().all(|t| t.node_id == "b"));
+        assert!(world.live_tasks("web").iter().all(|t| t.node_id == "b"));
     }
 }
 
@@ -160,8 +165,8 @@ fn drain_keeps_tasks_without_replacement_node() {
     world.converge();
     world.set_availability("a", NodeAvailability::Drain);
     world.advance(600);
-    assert_eq!(world.running("web"), 3);
-    assert_eq!(world.running("db"), 3, "tasks should not stop without a replacement");
+    assert_eq!(world.running_count("web"), 3);
+    assert_eq!(world.running_count("db"), 3, "tasks should not stop without a replacement");
 }
 
 #[test]
@@ -171,13 +176,13 @@ fn drain_honors_start_first_order() {
         set_update_config(s, UpdateConfig { order: 1, parallelism: 1, ..Default::default() });
     });
     world.converge();
-    let first = world.live("web").remove(0);
+    let first = world.live_tasks("web").remove(0);
     world.set_availability(&first.node_id, NodeAvailability::Drain);
     world.run_passes();
-    assert_eq!(world.live("web").len(), 2);
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.live_tasks("web").len(), 2);
+    assert_eq!(world.running_count("web"), 1);
     world.converge();
-    let live = world.live("web");
+    let live = world.live_tasks("web");
     assert_eq!(live.len(), 1);
     assert_ne!(live[0].node_id, first.node_id);
 }
@@ -191,8 +196,8 @@ fn drain_works_when_leader_clock_is_behind() {
     world.now -= 600 * SECOND;
     world.set_availability("a", NodeAvailability::Drain);
     world.converge();
-    assert!(world.live("web").iter().all(|t| t.node_id == "b"));
-    assert_eq!(world.running("web"), 3);
+    assert!(world.live_tasks("web").iter().all(|t| t.node_id == "b"));
+    assert_eq!(world.running_count("web"), 3);
 }
 
 #[test]
@@ -201,14 +206,14 @@ fn drain_keeps_last_serving_task() {
     // The volume forces stop-first order.
     world.service("db", 2, with_volume);
     world.converge();
-    let node_ids: Vec<String> = world.live("db").into_iter().map(|t| t.node_id).collect();
+    let node_ids: Vec<String> = world.live_tasks("db").into_iter().map(|t| t.node_id).collect();
     world.set_state(&node_ids[0], NodeState::NodeDown);
     world.set_availability(&node_ids[1], NodeAvailability::Drain);
     world.run_passes();
     let is_serving = |t: &Task| t.node_id == node_ids[1] && t.state() == TaskState::Running;
-    assert!(world.live("db").iter().any(is_serving), "last serving task should keep running");
+    assert!(world.live_tasks("db").iter().any(is_serving), "last serving task should keep running");
     world.advance(60);
-    let live = world.live("db");
+    let live = world.live_tasks("db");
     assert!(live.len() == 2 && live.iter().all(|t| !node_ids.contains(&t.node_id)), "{live:#?}");
 }
 
@@ -219,7 +224,7 @@ fn removed_node_tasks_are_orphaned_and_replaced() {
     world.converge();
     world.remove::<Node>("b");
     world.converge();
-    assert!(world.live("web").iter().all(|t| t.node_id == "a"));
-    assert_eq!(world.live("web").len(), 2);
+    assert!(world.live_tasks("web").iter().all(|t| t.node_id == "a"));
+    assert_eq!(world.live_tasks("web").len(), 2);
     assert_eq!(world.tasks("web").iter().filter(|t| t.state() == TaskState::Orphaned).count(), 1);
 }

@@ -15,7 +15,7 @@ fn single_replica(policy: Option<RestartPolicy>) -> World {
 }
 
 fn terminate(world: &mut World, state: TaskState) -> Plan {
-    let task = world.live("web").remove(0);
+    let task = world.live_tasks("web").remove(0);
     world.report(&task.id, state);
     world.run_passes()
 }
@@ -24,7 +24,7 @@ fn terminate(world: &mut World, state: TaskState) -> Plan {
 fn replaces_terminated_task_after_delay() {
     let mut world = single_replica(None);
     let plan = terminate(&mut world, TaskState::Failed);
-    let next = world.live("web").remove(0);
+    let next = world.live_tasks("web").remove(0);
     assert_eq!((next.slot, next.desired_state()), (1, TaskState::Ready));
     assert_eq!(
         next.state(),
@@ -34,10 +34,10 @@ fn replaces_terminated_task_after_delay() {
     assert_eq!(plan.wake_at(), Some(world.now + 5 * SECOND));
     world.now += 5 * SECOND - 1;
     world.run_passes();
-    assert_eq!(world.live("web")[0].desired_state(), TaskState::Ready);
+    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Ready);
     world.now += 1;
     world.run_passes();
-    assert_eq!(world.live("web")[0].desired_state(), TaskState::Running);
+    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Running);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn preparation_failures_honor_restart_delay() {
     world.run_passes();
     assert_eq!(world.tasks("web").len(), 3);
     world.advance(5);
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn clock_skew_does_not_extend_restart_delay() {
     terminate(&mut world, TaskState::Failed);
     world.now -= 3600 * SECOND;
     world.advance(5);
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn restart_condition_selects_terminal_states() {
         let mut world = single_replica(policy);
         terminate(&mut world, state);
         world.advance(60);
-        assert_eq!(world.live("web").len(), usize::from(restarts), "{policy:?} {state:?}");
+        assert_eq!(world.live_tasks("web").len(), usize::from(restarts), "{policy:?} {state:?}");
         assert_eq!(world.tasks("web").len(), 1 + usize::from(restarts));
     }
 }
@@ -89,22 +89,22 @@ fn restart_condition_selects_terminal_states() {
 fn exhausted_slot_restarts_only_after_update() {
     let mut world = single_replica(Some(RestartPolicy { max_attempts: 2, ..ON_FAILURE }));
     for _ in 0..3 {
-        assert_eq!(world.live("web").len(), 1);
+        assert_eq!(world.live_tasks("web").len(), 1);
         terminate(&mut world, TaskState::Failed);
         world.advance(100);
     }
-    assert_eq!(world.live("web").len(), 0);
+    assert_eq!(world.live_tasks("web").len(), 0);
     assert_eq!(world.tasks("web").len(), 3);
     world.update("web", |s| template(s).force_update += 1);
     world.advance(100);
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
 }
 
 #[test]
 fn node_restart_does_not_count_as_attempt() {
     let mut world = single_replica(Some(RestartPolicy { max_attempts: 1, ..ON_FAILURE }));
     for restart in 1..=4 {
-        let task = world.live("web").remove(0);
+        let task = world.live_tasks("web").remove(0);
         world.report(&task.id, TaskState::Failed);
         world.edit::<Task>(&task.id, |t| {
             t.status
@@ -113,11 +113,11 @@ fn node_restart_does_not_count_as_attempt() {
         });
         world.run_passes();
         world.advance(5);
-        assert_eq!(world.running("web"), 1, "restart {restart}");
+        assert_eq!(world.running_count("web"), 1, "restart {restart}");
     }
     terminate(&mut world, TaskState::Failed);
     world.advance(10);
-    assert_eq!(world.running("web"), 1, "one attempt should remain");
+    assert_eq!(world.running_count("web"), 1, "one attempt should remain");
 }
 
 #[test]
@@ -127,13 +127,13 @@ fn ignores_attempts_outside_window() {
     for _ in 0..4 {
         terminate(&mut world, TaskState::Failed);
         world.advance(30);
-        assert_eq!(world.running("web"), 1);
+        assert_eq!(world.running_count("web"), 1);
     }
     terminate(&mut world, TaskState::Failed);
     world.advance(10);
     terminate(&mut world, TaskState::Failed);
     world.advance(60);
-    assert_eq!(world.live("web").len(), 0);
+    assert_eq!(world.live_tasks("web").len(), 0);
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn max_attempts_within_window_stops_crash_loop() {
     for restart in 1..=5 {
         terminate(&mut world, TaskState::Failed);
         world.advance(6);
-        assert_eq!(world.running("web"), 1, "restart {restart}");
+        assert_eq!(world.running_count("web"), 1, "restart {restart}");
     }
     terminate(&mut world, TaskState::Failed);
     world.advance(600);
-    assert_eq!(world.live("web").len(), 0);
+    assert_eq!(world.live_tasks("web").len(), 0);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn crash_loop_backs_off_and_stable_run_resets() {
     let failed_at = world.now;
     terminate(&mut world, TaskState::Failed);
     world.advance(5);
-    assert_eq!(world.running("web"), 1, "{} s", (world.now - failed_at) / SECOND);
+    assert_eq!(world.running_count("web"), 1, "{} s", (world.now - failed_at) / SECOND);
 }
 
 #[test]
@@ -177,14 +177,14 @@ fn jitter_spreads_simultaneous_restarts() {
     world.service("web", 20, |_| {});
     for _ in 0..4 {
         world.converge();
-        for task in world.live("web") {
+        for task in world.live_tasks("web") {
             world.report(&task.id, TaskState::Failed);
         }
         world.run_passes();
         world.now += 40 * SECOND;
     }
     let starts = world
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .filter_map(|t| t.start_after.map(|at| (at.seconds, at.nanos)));
     let starts: std::collections::BTreeSet<(i64, i32)> = starts.collect();
@@ -210,7 +210,7 @@ fn replacement_waits_for_old_task_until_timeout() {
     world.node("b");
     world.set_availability("a", NodeAvailability::Drain);
     world.run_passes();
-    let next = world.live("web").pop().unwrap();
+    let next = world.live_tasks("web").pop().unwrap();
     assert_eq!(next.desired_state(), TaskState::Ready);
     world.report(&next.id, TaskState::Ready);
     let plan = world.run_passes();
@@ -218,7 +218,7 @@ fn replacement_waits_for_old_task_until_timeout() {
     assert_eq!(limit, world.now + 70 * SECOND);
     world.now = limit;
     world.run_passes();
-    assert_eq!(world.live("web")[0].desired_state(), TaskState::Running);
+    assert_eq!(world.live_tasks("web")[0].desired_state(), TaskState::Running);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
                 _ => world.remove::<Node>("a"),
             }
             world.converge();
-            let live = world.live("web");
+            let live = world.live_tasks("web");
             assert_eq!(live.len(), expected, "{policy:?} {loss}");
             // No restart delay applies to a node loss.
             assert!(live.iter().all(|t| t.node_id == "b" && t.state() == TaskState::Running));
@@ -288,8 +288,9 @@ fn restart_during_update_keeps_old_image_access() {
     world.converge();
     world.set_image("web", "app:2");
     world.converge();
-    let outdated =
-        |world: &World| world.live("web").into_iter().find(|task| task.spec_version == 1).unwrap();
+    let outdated = |world: &World| {
+        world.live_tasks("web").into_iter().find(|task| task.spec_version == 1).unwrap()
+    };
     let first = outdated(&world);
     world.report(&first.id, TaskState::Failed);
     world.advance(60);

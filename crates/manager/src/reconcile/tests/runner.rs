@@ -68,11 +68,11 @@ async fn restart_timer_fires_without_commits() {
         tx.update(task)
     });
     result.await.unwrap();
-    let desired = |s: &Store| {
+    let is_restarted = |s: &Store| {
         let view = s.view();
         view.all::<Task>().any(|t| t.id != first.id && t.desired_state() == TaskState::Running)
     };
-    wait_until(&world.store, desired).await;
+    wait_until(&world.store, is_restarted).await;
     assert!((5000..5100).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
 }
 

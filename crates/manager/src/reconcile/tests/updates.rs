@@ -20,10 +20,10 @@ pub(super) fn one_by_one() -> UpdateConfig {
 
 pub(super) fn images(world: &World) -> Vec<String> {
     let image = |t: Task| t.spec.unwrap().container.clone().unwrap().image;
-    world.live("web").into_iter().map(image).collect()
+    world.live_tasks("web").into_iter().map(image).collect()
 }
 
-fn replaced(world: &World) -> usize {
+fn replaced_count(world: &World) -> usize {
     world.tasks("web").iter().filter(|t| t.spec_version > 1).count()
 }
 
@@ -39,7 +39,7 @@ fn paused_update_does_not_block_drain() {
     world.set_availability("a", NodeAvailability::Drain);
     world.advance(60);
     let running: Vec<Task> =
-        world.live("web").into_iter().filter(|t| t.state() == TaskState::Running).collect();
+        world.live_tasks("web").into_iter().filter(|t| t.state() == TaskState::Running).collect();
     assert_eq!(running.len(), 3, "tasks with the old image should be running");
     assert!(running.iter().all(|t| t.node_id == "b"));
 }
@@ -56,13 +56,13 @@ fn honors_parallelism_and_delay() {
     let mut world = world(5, config);
     world.set_image("web", "app:2");
     world.converge();
-    assert_eq!((replaced(&world), world.update_state("web")), (2, UpdateState::Updating));
+    assert_eq!((replaced_count(&world), world.update_state("web")), (2, UpdateState::Updating));
     world.now += 10 * SECOND;
     world.converge();
-    assert_eq!(replaced(&world), 4);
+    assert_eq!(replaced_count(&world), 4);
     world.now += 10 * SECOND;
     world.converge();
-    assert_eq!((replaced(&world), world.running("web")), (5, 5));
+    assert_eq!((replaced_count(&world), world.running_count("web")), (5, 5));
     assert_eq!(
         world.update_state("web"),
         UpdateState::Updating,
@@ -86,7 +86,7 @@ fn update_order_bounds_running_task_count() {
         for _ in 0..200 {
             let plan = world.run_passes();
             world.run_agents();
-            counts.push(world.running("web"));
+            counts.push(world.running_count("web"));
             world.now = plan.wake_at().unwrap_or(world.now).max(world.now);
         }
         assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
@@ -144,8 +144,8 @@ fn exclusive_resources_force_stop_first_with_reason() {
         world.run_passes();
         let message = |world: &World| world.get_service("web").update_status.unwrap().message;
         assert_eq!(message(&world), format!("update in progress{reason}"));
-        let to_run = |t: &&Task| t.desired_state() == TaskState::Running;
-        let count = world.live("web").iter().filter(to_run).count();
+        let should_run = |t: &&Task| t.desired_state() == TaskState::Running;
+        let count = world.live_tasks("web").iter().filter(should_run).count();
         assert_eq!(count, if reason.is_empty() { 2 } else { 1 }, "{reason}");
         world.advance(60);
         assert_eq!(images(&world), ["app:2"]);
@@ -186,10 +186,10 @@ fn task_spec_changes_replace_tasks() {
     ];
     for (case, change, replaced) in cases {
         let mut world = world(2, one_by_one());
-        let before: Vec<String> = world.live("web").into_iter().map(|t| t.id).collect();
+        let before: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
         world.update("web", change);
         world.advance(60);
-        let live = world.live("web");
+        let live = world.live_tasks("web");
         assert_eq!(live.len(), 2, "{case}");
         assert_eq!(live.iter().filter(|t| !before.contains(&t.id)).count(), replaced, "{case}");
     }
@@ -201,7 +201,7 @@ fn parallelism_limits_batch_and_zero_means_unlimited() {
         let mut world = world(5, UpdateConfig { parallelism, ..one_by_one() });
         world.set_image("web", "app:2");
         world.run_passes();
-        assert_eq!(replaced(&world), expected, "{parallelism}");
+        assert_eq!(replaced_count(&world), expected, "{parallelism}");
     }
 }
 
@@ -224,13 +224,16 @@ fn any_early_termination_counts_as_failure() {
 fn superseded_or_reverted_update_stops() {
     for (next, unchanged) in [("app:3", 0), ("app:1", 2)] {
         let mut world = world(3, UpdateConfig { delay: seconds(10), ..one_by_one() });
-        let before: Vec<String> = world.live("web").into_iter().map(|t| t.id).collect();
+        let before: Vec<String> = world.live_tasks("web").into_iter().map(|t| t.id).collect();
         world.set_image("web", "app:2");
         world.converge();
         world.set_image("web", next);
         world.advance(600);
         assert_eq!(images(&world), [next; 3]);
-        assert_eq!(world.live("web").iter().filter(|t| before.contains(&t.id)).count(), unchanged);
+        assert_eq!(
+            world.live_tasks("web").iter().filter(|t| before.contains(&t.id)).count(),
+            unchanged
+        );
         let image = |t: &Task| t.spec.as_ref().unwrap().container.as_ref().unwrap().image.clone();
         assert_eq!(world.tasks("web").iter().filter(|t| image(t) == "app:2").count(), 1);
         assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
@@ -271,7 +274,7 @@ fn failed_update_pauses_and_keeps_old_spec() {
         "{message}"
     );
     assert_eq!(images(&world).iter().filter(|i| *i == "app:1").count(), 2);
-    let old = world.live("web").into_iter().find(|t| t.spec_version == 1).unwrap();
+    let old = world.live_tasks("web").into_iter().find(|t| t.spec_version == 1).unwrap();
     world.report(&old.id, TaskState::Failed);
     world.advance(10);
     assert_eq!(images(&world).iter().filter(|i| *i == "app:1").count(), 2);
@@ -355,7 +358,7 @@ fn continue_action_ignores_failures() {
     let mut world = world(3, UpdateConfig { failure_action: action, ..one_by_one() });
     world.set_image("web", "bad:2");
     world.advance(600);
-    assert!(replaced(&world) >= 3);
+    assert!(replaced_count(&world) >= 3);
     assert!(images(&world).iter().all(|i| i == "bad:2"));
 }
 
@@ -376,7 +379,7 @@ fn ignores_failure_after_monitor_period() {
     let mut world = world(2, UpdateConfig { delay: seconds(60), ..one_by_one() });
     world.set_image("web", "app:2");
     world.converge();
-    let new = world.live("web").into_iter().find(|t| t.spec_version == 2).unwrap();
+    let new = world.live_tasks("web").into_iter().find(|t| t.spec_version == 2).unwrap();
     assert_eq!(new.state(), TaskState::Running);
     world.now += 20 * SECOND;
     world.report(&new.id, TaskState::Failed);
@@ -427,14 +430,14 @@ fn update_keeps_pace_despite_clock_skew() {
         world.converge();
         world.now += skew * SECOND;
         world.converge();
-        let before = replaced(&world);
+        let before = replaced_count(&world);
         // A clock that is ahead can shorten at most one delay, because the last task's true start time is unknown.
         assert!(before <= 1 + usize::from(skew > 0), "{skew}");
         for step in 1..=4 - before {
             world.advance(9);
-            assert_eq!(replaced(&world), before + step - 1, "{skew}");
+            assert_eq!(replaced_count(&world), before + step - 1, "{skew}");
             world.advance(1);
-            assert_eq!(replaced(&world), before + step, "{skew}");
+            assert_eq!(replaced_count(&world), before + step, "{skew}");
         }
     }
 }
@@ -450,7 +453,8 @@ fn with_one_serving_task(config: UpdateConfig) -> (World, Task) {
     let mut world = world(2, UpdateConfig { monitor: seconds(1), delay: seconds(10), ..config });
     world.set_image("web", "app:2");
     world.converge();
-    let (new, old) = world.live("web").into_iter().partition::<Vec<_>, _>(|t| t.spec_version > 1);
+    let (new, old) =
+        world.live_tasks("web").into_iter().partition::<Vec<_>, _>(|t| t.spec_version > 1);
     world.now += 3 * SECOND;
     world.report(&new[0].id, TaskState::Failed);
     world.run_passes();
@@ -462,7 +466,7 @@ fn with_one_serving_task(config: UpdateConfig) -> (World, Task) {
 #[test]
 fn update_keeps_last_serving_task_and_reports_it() {
     let (mut world, old) = with_one_serving_task(one_by_one());
-    let next = world.live("web").into_iter().find(|t| t.desired_state() == TaskState::Ready);
+    let next = world.live_tasks("web").into_iter().find(|t| t.desired_state() == TaskState::Ready);
     world.report(&next.unwrap().id, TaskState::Ready);
     world.run_passes();
     assert!(!is_stopping(&world, &old), "last serving task should keep running");
@@ -486,11 +490,11 @@ fn slot_remains_in_progress_after_node_loss() {
     world.converge();
     world.set_image("web", "app:2");
     world.converge();
-    let new = world.live("web").into_iter().find(|t| t.spec_version > 1).unwrap();
+    let new = world.live_tasks("web").into_iter().find(|t| t.spec_version > 1).unwrap();
     world.now += 6 * SECOND;
     world.set_state(&new.node_id, NodeState::NodeDown);
     world.run_passes();
-    let old = || world.live("web").iter().filter(|t| t.spec_version == 1).count();
+    let old = || world.live_tasks("web").iter().filter(|t| t.spec_version == 1).count();
     assert_eq!(old(), 2, "both remaining old tasks should keep running");
     world.advance(60);
     assert_eq!(images(&world), ["app:2"; 3]);

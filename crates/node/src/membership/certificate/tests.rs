@@ -57,7 +57,9 @@ async fn cluster(age: Duration) -> Cluster {
         data_keys: [7; 32].into(),
         clock: Clock::system(),
         storage: None,
-        book: swarm_manager::raft::address_book::AddressBook::open(&dir.path().join("addresses")),
+        address_book: swarm_manager::raft::address_book::AddressBook::open(
+            &dir.path().join("addresses"),
+        ),
     };
     let manager = Manager::start(config, Mode::Bootstrap(Box::new(seed))).await.unwrap();
     let manager_routes = ManagerRoutes::absent("");
@@ -73,7 +75,7 @@ async fn cluster(age: Duration) -> Cluster {
 }
 
 /// Loads the identity from disk.
-fn saved(renewer: &CertificateRenewer) -> Identity {
+fn saved_identity(renewer: &CertificateRenewer) -> Identity {
     match renewer.state.identity().unwrap() {
         Some(StoredIdentity::Unlocked(identity)) => *identity,
         other => panic!("{other:?}"),
@@ -121,7 +123,7 @@ async fn renews_expired_certificate_with_key() {
     assert_eq!((&after.node_id, after.role), (&before.node_id, NodeRole::Worker));
     assert!(!after.is_expired(SystemTime::now()) && after.key_pem != before.key_pem);
     // The new certificate is saved and accepted for a regular renewal.
-    let on_disk = saved(&renewer);
+    let on_disk = saved_identity(&renewer);
     assert_eq!(on_disk.certificate_pem, after.certificate_pem);
     renew_by_certificate(&renewer.credentials, &cluster.addr, &new_csr().unwrap().1).await.unwrap();
     cluster.manager.shutdown().await;
@@ -178,7 +180,7 @@ async fn updates_roots_and_renews_on_issuer_change() {
     assert!(notified.is_err(), "matching issuer should not trigger a renewal");
     renewer.apply_session(&message(new.digest())).await;
     tokio::time::timeout(DAY, renewer.urgent.notified()).await.unwrap();
-    let on_disk = saved(&renewer);
+    let on_disk = saved_identity(&renewer);
     assert_eq!(on_disk.root_pem, bundle);
     cluster.manager.shutdown().await;
 }

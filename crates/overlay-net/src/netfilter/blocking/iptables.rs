@@ -18,17 +18,17 @@ const TABLE: &str = "filter";
 const IPT_SO_GET_INFO: i32 = 64;
 const IPT_SO_GET_ENTRIES: i32 = 65;
 /// Size of `struct ipt_getinfo`.
-const GETINFO: usize = 84;
+const GETINFO_LEN: usize = 84;
 /// Offset of the array of first-entry offsets, one per chain.
 const GETINFO_HOOK_ENTRY: usize = 36;
 /// Offset of the array of last-entry (policy) offsets, one per chain.
 const GETINFO_UNDERFLOW: usize = 56;
 const GETINFO_SIZE: usize = 80;
 /// Size of `struct ipt_get_entries` without its entries.
-const GET_ENTRIES: usize = 40;
+const GET_ENTRIES_LEN: usize = 40;
 const GET_ENTRIES_SIZE: usize = 32;
 /// Size of `struct ipt_entry` without its matches and its target.
-const ENTRY: usize = 112;
+const ENTRY_LEN: usize = 112;
 const ENTRY_IIFNAME: usize = 16;
 const ENTRY_OIFNAME: usize = 32;
 /// End offset of the match criteria (`struct ipt_ip`).
@@ -55,17 +55,17 @@ pub(crate) fn find_blocking_chain(traffic: Traffic) -> io::Result<Option<String>
     }
     let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
     let socket = socket(AddressFamily::Inet, raw, cloexec, SockProtocol::Raw)?;
-    let mut info = request(GETINFO);
+    let mut info = new_request(GETINFO_LEN);
     get_socket_option(&socket, IPT_SO_GET_INFO, &mut info)?;
     let size = read_u32(&info, GETINFO_SIZE);
-    let mut entries = request(GET_ENTRIES + size as usize);
+    let mut entries = new_request(GET_ENTRIES_LEN + size as usize);
     entries[GET_ENTRIES_SIZE..GET_ENTRIES_SIZE + 4].copy_from_slice(&size.to_ne_bytes());
     get_socket_option(&socket, IPT_SO_GET_ENTRIES, &mut entries)?;
     let hook = traffic.hook() as usize * size_of::<u32>();
     let first = read_u32(&info, GETINFO_HOOK_ENTRY + hook) as usize;
     let last = read_u32(&info, GETINFO_UNDERFLOW + hook) as usize;
     let chain = if matches!(traffic, Traffic::Forwarded(_)) { "FORWARD" } else { "INPUT" };
-    let blocks = blocks(&entries[GET_ENTRIES..], first..=last, traffic);
+    let blocks = blocks(&entries[GET_ENTRIES_LEN..], first..=last, traffic);
     Ok(blocks.then(|| format!("iptables-legacy {TABLE} {chain}")))
 }
 
@@ -81,7 +81,7 @@ fn get_socket_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Re
 }
 
 /// Creates a request buffer of `length` bytes that starts with the table name.
-fn request(length: usize) -> Vec<u8> {
+fn new_request(length: usize) -> Vec<u8> {
     let mut request = TABLE.as_bytes().to_vec();
     request.resize(length, 0);
     request
@@ -102,9 +102,9 @@ fn blocks(table: &[u8], chain: RangeInclusive<usize>, traffic: Traffic) -> bool 
 fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut offset = 0;
     std::iter::from_fn(move || {
-        let rest = table.get(offset..).filter(|rest| rest.len() >= ENTRY)?;
-        let length = usize::from(read_u16(rest, ENTRY_NEXT_OFFSET)).max(ENTRY);
-        let entry = (offset, rest.get(..length)?);
+        let remaining = table.get(offset..).filter(|remaining| remaining.len() >= ENTRY_LEN)?;
+        let length = usize::from(read_u16(remaining, ENTRY_NEXT_OFFSET)).max(ENTRY_LEN);
+        let entry = (offset, remaining.get(..length)?);
         offset += length;
         Some(entry)
     })
@@ -114,10 +114,10 @@ fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 /// can fall through to the next entry.
 fn blocks_all(entry: &[u8]) -> Option<bool> {
     let matches_all = entry[..ENTRY_IP_END].iter().all(|byte| *byte == 0);
-    if !matches_all || usize::from(read_u16(entry, ENTRY_TARGET_OFFSET)) != ENTRY {
+    if !matches_all || usize::from(read_u16(entry, ENTRY_TARGET_OFFSET)) != ENTRY_LEN {
         return None;
     }
-    let target = entry.get(ENTRY..)?;
+    let target = entry.get(ENTRY_LEN..)?;
     match name(target) {
         b"REJECT" => Some(true),
         b"" => match read_u32(target, PART_DATA) as i32 {
@@ -136,7 +136,7 @@ fn references(entry: &[u8], traffic: Traffic) -> bool {
             .any(|offset| entry[*offset..].starts_with(prefix.as_bytes())),
         Traffic::ToPort(port) => {
             let target = usize::from(read_u16(entry, ENTRY_TARGET_OFFSET));
-            let matches = entry.get(ENTRY..target).unwrap_or_default();
+            let matches = entry.get(ENTRY_LEN..target).unwrap_or_default();
             // A range starting at 0 matches all ports and is not an explicit reference.
             let (first, last) = (read_u16(matches, UDP_DPORTS), read_u16(matches, UDP_DPORTS + 2));
             name(matches) == b"udp" && first > 0 && (first..=last).contains(&port)

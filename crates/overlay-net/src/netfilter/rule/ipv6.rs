@@ -28,7 +28,7 @@ impl Rule {
     }
 
     /// Rewrites the destination address by looking up the selected index in an anonymous map.
-    pub fn dnat6_to_selected(self, map: u32) -> Self {
+    pub fn dnat6_to_indexed(self, map: u32) -> Self {
         self.lookup(ANONYMOUS_MAP, Some(map), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
     }
 

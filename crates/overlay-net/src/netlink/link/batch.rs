@@ -28,17 +28,20 @@ pub(crate) struct Batch(Vec<(RouteNetlinkMessage, u16)>);
 impl Batch {
     /// Adds a veth pair. The local end is created in this namespace and brought up.
     pub fn veth(self, veth: &Veth<'_>) -> Self {
-        self.with(RouteNetlinkMessage::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL)
+        self.with_message(RouteNetlinkMessage::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL)
     }
 
     /// Brings a link up.
     pub fn up(self, name: &str) -> Self {
-        self.with(RouteNetlinkMessage::NewLink(LinkUnspec::new_with_name(name).up().build()), 0)
+        self.with_message(
+            RouteNetlinkMessage::NewLink(LinkUnspec::new_with_name(name).up().build()),
+            0,
+        )
     }
 
     /// Deletes a link.
     pub fn delete(self, name: &str) -> Self {
-        self.with(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_name(name).build()), 0)
+        self.with_message(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_name(name).build()), 0)
     }
 
     /// Adds an address to a link without a prefix route.
@@ -46,14 +49,14 @@ impl Batch {
         let builder = AddressMessageBuilder::<Ipv4Addr>::new().index(link);
         let mut message = builder.address(address, prefix).build();
         message.attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
-        self.with(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
+        self.with_message(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
     /// Adds or replaces a permanent neighbor entry.
     pub fn neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
         let mut message = Neighbor::Address { address, mac }.message(link);
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-        self.with(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
+        self.with_message(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
     /// Adds or replaces routes.
@@ -68,14 +71,14 @@ impl Batch {
         self
     }
 
-    fn with(mut self, message: RouteNetlinkMessage, flags: u16) -> Self {
+    fn with_message(mut self, message: RouteNetlinkMessage, flags: u16) -> Self {
         self.0.push((message, flags));
         self
     }
 
     /// Applies the batch in the calling thread's namespace.
-    pub fn commit_here(&self) -> io::Result<()> {
-        self.commit(&Socket::open_here(SockProtocol::NetlinkRoute)?)
+    pub fn open_and_commit(&self) -> io::Result<()> {
+        self.commit(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)
     }
 
     /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages of that system call.

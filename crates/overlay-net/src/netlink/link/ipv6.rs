@@ -48,7 +48,7 @@ impl Links {
     pub(crate) async fn set_routes6(&self, routes: Vec<(Ipv6Net, Route6)>) -> Result<()> {
         let operation = format!("add {} IPv6 routes", routes.len());
         let batch = Batch::default().messages(routes.iter().map(|(to, r)| r.message(*to)));
-        self.ns.run(move || batch.commit_here()).await?.context(|| operation)
+        self.ns.run(move || batch.open_and_commit()).await?.context(|| operation)
     }
 
     /// Deletes the route to a prefix if it exists.
@@ -66,7 +66,7 @@ impl Links {
 
     /// Lists the routes in the main table.
     pub(crate) async fn routes6(&self) -> Result<BTreeMap<Ipv6Net, Route6>> {
-        self.ns.run(|| list_here().context(|| "list IPv6 routes".to_owned())).await?
+        self.ns.run(|| list_in_current_ns().context(|| "list IPv6 routes".to_owned())).await?
     }
 
     /// Adds or replaces a permanent neighbor entry.
@@ -121,7 +121,7 @@ impl Links {
     /// packets until then.
     pub(crate) async fn wait_address6(&self, address: Ipv6Addr) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
-            let local = self.ns.run(move || is_local_here(address)).await?;
+            let local = self.ns.run(move || is_local_address(address)).await?;
             if local.context(|| format!("look up route to {address}"))? {
                 return Ok(());
             }
@@ -175,8 +175,8 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
     Some((message.header.ifindex, Neighbor6 { address: address?, mac: mac? }))
 }
 
-fn is_local_here(address: Ipv6Addr) -> io::Result<bool> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+fn is_local_address(address: Ipv6Addr) -> io::Result<bool> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
         let mut header = [0; HEADER_LEN];
@@ -193,8 +193,8 @@ fn is_local_here(address: Ipv6Addr) -> io::Result<bool> {
     }
 }
 
-pub(super) fn list_here() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+pub(super) fn list_in_current_ns() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
         let mut header = [0; HEADER_LEN];

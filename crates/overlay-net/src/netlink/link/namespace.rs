@@ -40,12 +40,12 @@ pub(crate) struct NamespaceState {
 impl Links {
     /// Reads the network state of a container's namespace.
     pub(crate) async fn read_namespace(ns: &NetNs) -> Result<NamespaceState> {
-        ns.run(|| read_here().context(|| "read container namespace".to_owned())).await?
+        ns.run(|| read_in_current_ns().context(|| "read container namespace".to_owned())).await?
     }
 }
 
-fn read_here() -> io::Result<NamespaceState> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+fn read_in_current_ns() -> io::Result<NamespaceState> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut state = NamespaceState::default();
     dump(&socket, libc::RTM_GETLINK, LINK_HEADER_LEN, |header, attrs| {
         let up = read_u32(header, LINK_FLAGS_OFFSET) & libc::IFF_UP as u32 != 0;
@@ -70,8 +70,8 @@ fn read_here() -> io::Result<NamespaceState> {
     let routes = route::list_on(&socket)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
     state.routes = main.map(|((_, to), route)| (to, route)).collect();
-    state.routes6 = ipv6::list_here()?.into_keys().collect();
-    state.policy_routes = policy_route::list_here()?.into_keys().collect();
+    state.routes6 = ipv6::list_in_current_ns()?.into_keys().collect();
+    state.policy_routes = policy_route::list_in_current_ns()?.into_keys().collect();
     Ok(state)
 }
 
@@ -104,15 +104,15 @@ pub(crate) fn wait_ready_on(socket: &Socket, link: u32) -> io::Result<()> {
 fn dump(
     socket: &Socket,
     kind: u16,
-    header: usize,
+    header_len: usize,
     mut callback: impl FnMut(&[u8], &[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(kind, NLM_F_DUMP, 1, |body| body.raw(&vec![0; header]));
+    request.netlink_message(kind, NLM_F_DUMP, 1, |body| body.raw(&vec![0; header_len]));
     socket.send(&request)?;
     socket.receive(1, |body| {
-        if body.len() >= header {
-            callback(&body[..header], &body[header..]);
+        if body.len() >= header_len {
+            callback(&body[..header_len], &body[header_len..]);
         }
     })
 }

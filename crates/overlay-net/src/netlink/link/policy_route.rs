@@ -54,7 +54,7 @@ pub(crate) type PolicyRoutes = BTreeMap<Selector, Option<Route>>;
 impl Links {
     /// Lists the policy routes in the namespace. A `None` value means that the rule exists without a route.
     pub(crate) async fn policy_routes(&self) -> Result<PolicyRoutes> {
-        self.ns.run(|| list_here().context(|| "list policy routes".to_owned())).await?
+        self.ns.run(|| list_in_current_ns().context(|| "list policy routes".to_owned())).await?
     }
 
     /// Adds a policy route, or replaces the route of an existing rule.
@@ -63,13 +63,13 @@ impl Links {
         selector: Selector,
         route: Option<Route>,
     ) -> Result<()> {
-        let result = self.ns.run(move || set_policy_route_here(selector, route)).await?;
+        let result = self.ns.run(move || set_policy_route_in_current_ns(selector, route)).await?;
         result.context(|| format!("add policy route {selector}"))
     }
 
     /// Deletes a policy route if it exists.
     pub(crate) async fn delete_policy_route(&self, selector: Selector) -> Result<()> {
-        let result = self.ns.run(move || delete_here(selector)).await?;
+        let result = self.ns.run(move || delete_in_current_ns(selector)).await?;
         result.context(|| format!("delete policy route {selector}"))
     }
 }
@@ -124,16 +124,19 @@ impl Selector {
 }
 
 /// Blocking version of [`Links::set_policy_route`] for the calling thread's namespace.
-pub(crate) fn set_policy_route_here(selector: Selector, route: Option<Route>) -> io::Result<()> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+pub(crate) fn set_policy_route_in_current_ns(
+    selector: Selector,
+    route: Option<Route>,
+) -> io::Result<()> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     if let Some(route) = route {
         route::set_on(&socket, &[(Ipv4Net::default(), route)], selector.table())?;
     }
     change_rule(&socket, libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, selector, libc::EEXIST)
 }
 
-fn delete_here(selector: Selector) -> io::Result<()> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     change_rule(&socket, libc::RTM_DELRULE, 0, selector, libc::ENOENT)?;
     if selector == Selector::Unmarked {
         return Ok(());
@@ -158,8 +161,8 @@ fn change_rule(
     }
 }
 
-pub(super) fn list_here() -> io::Result<PolicyRoutes> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+pub(super) fn list_in_current_ns() -> io::Result<PolicyRoutes> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETRULE, NLM_F_DUMP, 1, |body| {
         let mut header = [0; HEADER_LEN];

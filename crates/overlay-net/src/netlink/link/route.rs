@@ -71,7 +71,7 @@ impl Links {
     pub(crate) async fn set_routes(&self, routes: Vec<(Ipv4Net, Route)>) -> Result<()> {
         let operation = format!("add {} routes", routes.len());
         let batch = Batch::default().routes(routes);
-        self.ns.run(move || batch.commit_here()).await?.context(|| operation)
+        self.ns.run(move || batch.open_and_commit()).await?.context(|| operation)
     }
 
     /// Deletes the route to a prefix if it exists.
@@ -89,7 +89,7 @@ impl Links {
 
     /// Lists the IPv4 routes in the main table, skipping forms that this crate never creates.
     pub(crate) async fn routes(&self) -> Result<BTreeMap<Ipv4Net, Route>> {
-        self.ns.run(|| list_here().context(|| "list routes".to_owned())).await?
+        self.ns.run(|| list_in_current_ns().context(|| "list routes".to_owned())).await?
     }
 
     async fn put_route(&self, to: Ipv4Net, message: RouteMessage) -> Result<()> {
@@ -153,8 +153,8 @@ pub(super) fn delete_on(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<
 }
 
 /// Lists the main-table routes. Bypasses the netlink library, which is five times slower for thousands of routes.
-fn list_here() -> io::Result<BTreeMap<Ipv4Net, Route>> {
-    let routes = list_on(&Socket::open_here(SockProtocol::NetlinkRoute)?)?;
+fn list_in_current_ns() -> io::Result<BTreeMap<Ipv4Net, Route>> {
+    let routes = list_on(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
     Ok(main.map(|((_, to), route)| (to, route)).collect())
 }
@@ -186,9 +186,9 @@ pub(crate) struct HostRoute {
 }
 
 /// Lists all local addresses and unicast routes in the calling thread's namespace, regardless of their origin.
-pub(crate) fn host_routes_here() -> io::Result<Vec<HostRoute>> {
+pub(crate) fn list_host_routes() -> io::Result<Vec<HostRoute>> {
     let mut routes = Vec::new();
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     dump_on(&socket, |body| routes.extend(parse_host_route(body)))?;
     Ok(routes)
 }

@@ -26,13 +26,13 @@ pub(crate) struct ResolvedRoute {
 impl Links {
     /// Returns the route that the kernel selects for `to`.
     pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<ResolvedRoute> {
-        let lookup = move || lookup_here(to).context(|| format!("look up route to {to}"));
+        let lookup = move || lookup_in_current_ns(to).context(|| format!("look up route to {to}"));
         self.ns.run(lookup).await?
     }
 }
 
-fn lookup_here(to: Ipv4Addr) -> io::Result<ResolvedRoute> {
-    let socket = Socket::open_here(SockProtocol::NetlinkRoute)?;
+fn lookup_in_current_ns(to: Ipv4Addr) -> io::Result<ResolvedRoute> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
         let mut header = [0; HEADER_LEN];

@@ -3,11 +3,11 @@
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::testbed::Scratch;
+use crate::testbed::TempNamespaces;
 
 #[tokio::test]
 async fn bridge_connects_namespaces_and_setup_is_idempotent() {
-    let scratch = Scratch::new();
+    let scratch = TempNamespaces::new();
     let (hub, a, b) = (scratch.ns("hub").await, scratch.ns("a").await, scratch.ns("b").await);
     let links = Links::open(&hub).await.unwrap();
     for _ in 0..2 {
@@ -46,7 +46,7 @@ async fn bridge_connects_namespaces_and_setup_is_idempotent() {
 
 #[tokio::test]
 async fn routes_and_neighbors_round_trip() {
-    let scratch = Scratch::new();
+    let scratch = TempNamespaces::new();
     let (host, inner) = (scratch.ns("host").await, scratch.ns("inner").await);
     let outside = Links::open(&host).await.unwrap();
     outside.set_up("lo").await.unwrap();

@@ -9,7 +9,7 @@ use crate::netlink::link::Links;
 use crate::node::NodeNet;
 use crate::table::{MacvlanMode, MacvlanNetwork, Protocol};
 
-async fn links(ns: &NetNs) -> Vec<String> {
+async fn eth_link_names(ns: &NetNs) -> Vec<String> {
     let links = Links::open(ns).await.unwrap().list().await.unwrap();
     let mut names: Vec<String> = links.into_iter().map(|link| link.name).collect();
     names.retain(|name| name.starts_with("eth"));
@@ -19,79 +19,79 @@ async fn links(ns: &NetNs) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_survive_attach_and_detach() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     for net in [1, 2, 3] {
-        world.apply(net, &[(0, 10), (1, 11)], |_| {}).await;
+        cluster.apply(net, &[(0, 10), (1, 11)], |_| {}).await;
     }
-    let a = world.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-    let b = world.container_on(1, &[1, 2, 3], 11, vec![]).await;
+    let a = cluster.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
+    let b = cluster.container_on(1, &[1, 2, 3], 11, vec![]).await;
     serve_echo(&b, 7).await;
     serve_tcp(&b, 80, "b").await;
     serve_tcp(&a, 80, "a").await;
     let connect = || TcpStream::connect((address(1, 11), 7)).unwrap();
     let mut stream = a.run(connect).await.unwrap();
     assert!(request_tcp(&a, (address(2, 11), 80)).await.is_err());
-    world.container_on(0, &[1, 2, 3], 10, vec![]).await;
+    cluster.container_on(0, &[1, 2, 3], 10, vec![]).await;
     assert_eq!(request_tcp(&a, (address(2, 11), 80)).await.unwrap(), "b 10.0.2.10");
     assert_eq!(request_tcp(&b, (address(3, 10), 80)).await.unwrap(), "a 10.0.3.11");
     // The third link keeps its name after the second is deleted.
-    world.container_on(0, &[1, 3], 10, vec![]).await;
-    assert_eq!(links(&a).await, ["eth0", "eth2"]);
+    cluster.container_on(0, &[1, 3], 10, vec![]).await;
+    assert_eq!(eth_link_names(&a).await, ["eth0", "eth2"]);
     assert!(request_tcp(&a, (address(2, 11), 80)).await.is_err());
     assert_eq!(request_tcp(&a, (address(3, 11), 80)).await.unwrap(), "b 10.0.3.10");
-    world.container_on(0, &[1, 2], 10, vec![]).await;
+    cluster.container_on(0, &[1, 2], 10, vec![]).await;
     assert_eq!(request_tcp(&a, (address(2, 11), 80)).await.unwrap(), "b 10.0.2.10");
-    let response = request_tcp(&world.client, (underlay(0), 8080)).await.unwrap();
+    let response = request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap();
     assert_eq!(response, "a 192.0.2.100");
     a.run(move || echo(&mut stream)).await.unwrap().unwrap();
-    let repairs = world.hosts[0].net.repair().await;
+    let repairs = cluster.hosts[0].net.repair().await;
     assert!(repairs.is_empty(), "{repairs:?}");
-    let err = world.hosts[0].net.create_sandbox("c10", vec![], vec![]).await.unwrap_err();
+    let err = cluster.hosts[0].net.create_sandbox("c10", vec![], vec![]).await.unwrap_err();
     assert!(matches!(&err, NetError::Invalid(message) if message.contains("8080")), "{err}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn egress_uses_non_internal_network() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |table| table.internal = true).await;
-    world.apply(2, &[], |_| {}).await;
-    world.apply(3, &[], |_| {}).await;
-    serve_tcp(&world.client, 80, "world").await;
-    let a = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |table| table.internal = true).await;
+    cluster.apply(2, &[], |_| {}).await;
+    cluster.apply(3, &[], |_| {}).await;
+    serve_tcp(&cluster.client, 80, "world").await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
     let has_egress = async || request_tcp(&a, (underlay(99), 80)).await.is_ok();
     assert!(!has_egress().await);
     for nets in [&[1, 2][..], &[1, 2, 3], &[1, 3]] {
-        world.container_on(0, nets, 10, vec![]).await;
+        cluster.container_on(0, nets, 10, vec![]).await;
         assert!(has_egress().await, "{nets:?}");
     }
-    world.container(0, 1, 10, vec![]).await;
+    cluster.container(0, 1, 10, vec![]).await;
     assert!(!has_egress().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_daemon_applies_attachment_changes() {
-    let mut world = World::new(1).await;
+    let mut cluster = TestCluster::new(1).await;
     for net in [1, 2, 3] {
-        world.apply(net, &[], |_| {}).await;
+        cluster.apply(net, &[], |_| {}).await;
     }
-    let a = world.container_on(0, &[1, 2], 10, vec![]).await;
-    let b = world.container_on(0, &[1, 3], 11, vec![]).await;
+    let a = cluster.container_on(0, &[1, 2], 10, vec![]).await;
+    let b = cluster.container_on(0, &[1, 3], 11, vec![]).await;
     serve_tcp(&b, 80, "b").await;
-    world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
+    cluster.hosts[0].net = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
     for net in [1, 2, 3] {
-        world.apply(net, &[], |_| {}).await;
+        cluster.apply(net, &[], |_| {}).await;
     }
-    world.container_on(0, &[1, 3], 10, vec![]).await;
-    assert_eq!(links(&a).await.len(), 2);
+    cluster.container_on(0, &[1, 3], 10, vec![]).await;
+    assert_eq!(eth_link_names(&a).await.len(), 2);
     assert_eq!(request_tcp(&a, (address(3, 11), 80)).await.unwrap(), "b 10.0.3.10");
     assert_eq!(request_tcp(&a, (address(1, 11), 80)).await.unwrap(), "b 10.0.1.10");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn macvlan_keeps_default_route() {
-    let world = World::new(1).await;
-    world.apply(2, &[], |_| {}).await;
-    let net = &world.hosts[0].net;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(2, &[], |_| {}).await;
+    let net = &cluster.hosts[0].net;
     let sandbox = net.create_sandbox("c10", vec![], vec![]).await.unwrap();
     let lan = MacvlanNetwork {
         parent: "eth0".into(),
@@ -100,13 +100,13 @@ async fn macvlan_keeps_default_route() {
         gateway: Some(underlay(99)),
     };
     net.attach_macvlan("c10", &lan, underlay(49)).await.unwrap();
-    let a = world.container(0, 2, 10, vec![]).await;
-    assert_eq!(links(&a).await, ["eth0", "eth1"]);
+    let a = cluster.container(0, 2, 10, vec![]).await;
+    assert_eq!(eth_link_names(&a).await, ["eth0", "eth1"]);
     let show = || std::process::Command::new("ip").args(["route", "show", "default"]).output();
     let output = NetNs::open(&sandbox.netns).unwrap().run(show).await.unwrap().unwrap();
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.lines().count() == 1 && output.contains("192.0.2.100 dev eth0 "), "{output}");
     net.attach_macvlan("c10", &lan, underlay(49)).await.unwrap();
-    assert_eq!(links(&a).await.len(), 2);
+    assert_eq!(eth_link_names(&a).await.len(), 2);
     assert!(net.repair().await.is_empty());
 }

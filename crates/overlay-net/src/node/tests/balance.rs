@@ -13,7 +13,7 @@ use crate::table::{Balance, IDLE_MAX, NetworkTable, Policy};
 /// Maximum time to wait for an idle connection to expire.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn balanced(backends: &[u8], balance: Balance) -> impl Fn(&mut NetworkTable) {
+fn with_balance(backends: &[u8], balance: Balance) -> impl Fn(&mut NetworkTable) {
     let service = crate::Vip { balance, ..vip(1, 5, backends) };
     move |table| table.vips = vec![service.clone()]
 }
@@ -28,13 +28,13 @@ async fn collect_responses(from: &NetNs, count: usize) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_hash_pins_client_to_backend() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12), (0, 13), (0, 14), (0, 15), (1, 16)];
     let policy = |policy| Balance { policy, idle: None };
-    world.apply(1, &endpoints, balanced(&[11, 12], policy(Policy::SourceHash))).await;
+    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(Policy::SourceHash))).await;
     let mut clients = vec![];
     for (host, last) in endpoints {
-        let ns = world.container(host, 1, last, vec![]).await;
+        let ns = cluster.container(host, 1, last, vec![]).await;
         if [11, 12].contains(&last) {
             serve_tcp(&ns, 80, &format!("{last}")).await;
         } else {
@@ -49,7 +49,7 @@ async fn source_hash_pins_client_to_backend() {
     }
     assert_eq!(used.len(), 2, "clients should be spread across both backends");
     // The random policy uses both backends, but not in strict alternation.
-    world.apply(1, &endpoints, balanced(&[11, 12], policy(Policy::Random))).await;
+    cluster.apply(1, &endpoints, with_balance(&[11, 12], policy(Policy::Random))).await;
     let responses = collect_responses(&clients[0], 60).await;
     let repeats = responses.windows(2).filter(|pair| pair[0] == pair[1]).count();
     assert!((1..59).contains(&repeats), "{repeats} of 59 responses repeated the previous backend");
@@ -68,7 +68,7 @@ async fn count_flows(host: &Host, port: u16) -> usize {
     receiver.into_iter().filter(|source_port| *source_port == port).count()
 }
 
-async fn idle_until_expired(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStream {
+async fn idle_until_expired(cluster: &TestCluster, from: &NetNs, to: Ipv4Addr) -> TcpStream {
     let open = move || {
         let mut stream = TcpStream::connect((to, 80)).unwrap();
         echo(&mut stream).unwrap();
@@ -77,7 +77,7 @@ async fn idle_until_expired(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStr
     let stream = from.run(open).await.unwrap();
     let port = stream.local_addr().unwrap().port();
     let start = Instant::now();
-    while count_flows(&world.hosts[0], port).await > 0 {
+    while count_flows(&cluster.hosts[0], port).await > 0 {
         assert!(start.elapsed() < TIMEOUT, "conntrack entry should expire");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -86,37 +86,37 @@ async fn idle_until_expired(world: &World, from: &NetNs, to: Ipv4Addr) -> TcpStr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_connection_resets_on_client_write() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 12)];
     let short = Balance { idle: Some(1), ..Balance::default() };
-    world.apply(1, &endpoints, balanced(&[12], short)).await;
-    let client = world.container(0, 1, 10, vec![]).await;
-    serve_echo(&world.container(1, 1, 12, vec![]).await, 80).await;
-    let mut stream = idle_until_expired(&world, &client, address(1, 5)).await;
+    cluster.apply(1, &endpoints, with_balance(&[12], short)).await;
+    let client = cluster.container(0, 1, 10, vec![]).await;
+    serve_echo(&cluster.container(1, 1, 12, vec![]).await, 80).await;
+    let mut stream = idle_until_expired(&cluster, &client, address(1, 5)).await;
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
     // Without a service idle timeout, the kernel default applies.
-    world.apply(1, &endpoints, balanced(&[12], Balance::default())).await;
+    cluster.apply(1, &endpoints, with_balance(&[12], Balance::default())).await;
     let open = move || TcpStream::connect((address(1, 5), 80)).unwrap();
     let mut long_lived = client.run(open).await.unwrap();
     echo(&mut long_lived).unwrap();
-    let inner = NetNs::open(&world.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
+    let inner = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established";
     let timeout: u32 = inner
         .run(move || std::fs::read_to_string(setting).unwrap().trim().parse().unwrap())
         .await
         .unwrap();
     assert!(timeout >= 8100 && timeout == IDLE_MAX, "{timeout} s");
-    assert_eq!(count_flows(&world.hosts[0], long_lived.local_addr().unwrap().port()).await, 1);
+    assert_eq!(count_flows(&cluster.hosts[0], long_lived.local_addr().unwrap().port()).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_connection_resets_on_server_write() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let short = Balance { idle: Some(1), ..Balance::default() };
-    world.apply(1, &[(0, 10), (1, 12)], balanced(&[12], short)).await;
-    let client = world.container(0, 1, 10, vec![]).await;
-    let server = world.container(1, 1, 12, vec![]).await;
+    cluster.apply(1, &[(0, 10), (1, 12)], with_balance(&[12], short)).await;
+    let client = cluster.container(0, 1, 10, vec![]).await;
+    let server = cluster.container(1, 1, 12, vec![]).await;
     let listen = || std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).unwrap();
     let listener = server.run(listen).await.unwrap();
     let accepted = std::thread::spawn(move || {
@@ -125,7 +125,7 @@ async fn expired_connection_resets_on_server_write() {
         stream.write_all(b"x").unwrap();
         stream
     });
-    let stream = idle_until_expired(&world, &client, address(1, 5)).await;
+    let stream = idle_until_expired(&cluster, &client, address(1, 5)).await;
     let mut server_stream = accepted.join().unwrap();
     server_stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     server_stream.write_all(b"late").unwrap();

@@ -9,9 +9,9 @@ const SERVICES: u16 = 1000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_endpoint_to_large_network_is_incremental() {
-    let world = World::new(2).await;
-    let net = &world.hosts[0].net;
-    let mut table = world.table(1, 0, &[]);
+    let cluster = TestCluster::new(2).await;
+    let net = &cluster.hosts[0].net;
+    let mut table = cluster.table(1, 0, &[]);
     table.subnet = "10.0.0.0/16".parse().unwrap();
     let nth_address =
         |n: u16| std::net::Ipv4Addr::new(10, 0, 100 + (n / 250) as u8, (n % 250) as u8);
@@ -37,7 +37,7 @@ async fn adding_endpoint_to_large_network_is_incremental() {
     let start = Instant::now();
     assert_eq!(net.apply(table).await.unwrap().changes, 0);
     println!("no-op apply: {:?}", start.elapsed());
-    world.apply(2, &[], |_| {}).await;
+    cluster.apply(2, &[], |_| {}).await;
     for last in 10..30 {
         let attachment = Attachment::new("net2", address(2, last));
         let start = Instant::now();

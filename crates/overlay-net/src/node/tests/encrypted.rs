@@ -16,8 +16,8 @@ const MARKER: &str = "plaintext marker string";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_network_hides_payload_on_wire() {
-    let world = World::new(2).await;
-    world.start_tunnels().await;
+    let cluster = TestCluster::new(2).await;
+    cluster.start_tunnels().await;
     let ipv6 =
         Ipv6Subnet { subnet: "fd00::/64".parse().unwrap(), gateway: "fd00::1".parse().unwrap() };
     for (net, encrypted, mtu) in [(1, true, 1390), (2, false, 1450)] {
@@ -26,14 +26,14 @@ async fn encrypted_network_hides_payload_on_wire() {
             table.ipv6 = Some(ipv6);
             table.vips = vec![vip(net, 5, &[20 + net])];
         };
-        world.apply(net, &[(0, 10 + net), (1, 20 + net)], configure).await;
-        let a = world.container(0, net, 10 + net, vec![]).await;
-        let b = world.container(1, net, 20 + net, vec![]).await;
+        cluster.apply(net, &[(0, 10 + net), (1, 20 + net)], configure).await;
+        let a = cluster.container(0, net, 10 + net, vec![]).await;
+        let b = cluster.container(1, net, 20 + net, vec![]).await;
         let link = Links::open(&a).await.unwrap().find("eth0").await.unwrap().unwrap();
         assert_eq!(link.mtu, mtu);
         serve_tcp(&b, 80, MARKER).await;
         serve_echo(&b, 81).await;
-        let capture = world.hub.run(|| Capture::start(MARKER.as_bytes())).await.unwrap().unwrap();
+        let capture = cluster.hub.run(|| Capture::start(MARKER.as_bytes())).await.unwrap().unwrap();
         let remote = address(net, 20 + net);
         for to in [
             IpAddr::V4(remote),
@@ -52,16 +52,16 @@ async fn encrypted_network_hides_payload_on_wire() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn probe_reports_mtu_plaintext_and_spoofing() {
-    let world = World::new(3).await;
-    world.start_tunnels().await;
+    let cluster = TestCluster::new(3).await;
+    cluster.start_tunnels().await;
     // The third host silently drops large packets.
     let rule = "table ip narrow { chain in { type filter hook prerouting priority -300; \
                 ip length > 1300 drop; }; }";
     let limit_mtu = move || Command::new("nft").arg(rule).status().unwrap().success();
-    assert!(world.hosts[2].ns.run(limit_mtu).await.unwrap());
+    assert!(cluster.hosts[2].ns.run(limit_mtu).await.unwrap());
     for (net, encrypted, overhead) in [(1, true, 110), (2, false, 50)] {
-        world.apply(net, &[], |table| table.encrypted = encrypted).await;
-        let report = world.hosts[0].net.probe(&format!("net{net}")).await.unwrap();
+        cluster.apply(net, &[], |table| table.encrypted = encrypted).await;
+        let report = cluster.hosts[0].net.probe(&format!("net{net}")).await.unwrap();
         assert_eq!(
             (report.mtu, report.plaintext_packets > 0),
             (1500 - overhead, !encrypted),
@@ -72,15 +72,15 @@ async fn probe_reports_mtu_plaintext_and_spoofing() {
         assert!(!healthy.accepts_spoofed && !limited.accepts_spoofed, "{report:?}");
         assert_eq!(limited.mtu, 1300 - overhead, "{report:?}");
     }
-    world.hosts[1].net.remove("net1").await.unwrap();
-    let report = world.hosts[0].net.probe("net1").await.unwrap();
+    cluster.hosts[1].net.remove("net1").await.unwrap();
+    let report = cluster.hosts[0].net.probe("net1").await.unwrap();
     assert_eq!((report.paths[0].round_trip, report.paths[0].mtu), (None, 0), "{report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejoining_node_gets_new_keys() {
-    let world = World::new(1).await;
-    let host = &world.hosts[0];
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
     let secrets = vec![Secret { epoch: 1, secret: [7; 32].into() }];
     let mesh = Mesh { secrets, peers: vec![] };
     let before = host.net.set_mesh(&mesh).await.unwrap();

@@ -17,14 +17,14 @@ use crate::table::{
     Attachment, Balance, HostPort, IngressPort, NetworkTable, Peer, Protocol, RemoteEndpoint,
     Sandbox, Vip,
 };
-use crate::testbed::Scratch;
+use crate::testbed::TempNamespaces;
 use crate::tunnel::{Mesh, MeshPeer};
 
 /// Response timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub struct World {
-    pub scratch: Scratch,
+pub struct TestCluster {
+    pub scratch: TempNamespaces,
     pub hosts: Vec<Host>,
     /// Namespace of the bridge that connects the hosts.
     pub hub: NetNs,
@@ -38,35 +38,35 @@ pub struct Host {
     pub config: NetConfig,
 }
 
-impl World {
+impl TestCluster {
     pub async fn new(hosts: usize) -> Self {
         Self::with_mtus(&vec![1500; hosts]).await
     }
 
     /// Creates one host for each link MTU in `hosts`.
     pub async fn with_mtus(hosts: &[u32]) -> Self {
-        let scratch = Scratch::new();
+        let scratch = TempNamespaces::new();
         let hub = Links::open(&scratch.ns("hub").await).await.unwrap();
         hub.set_up("lo").await.unwrap();
         let bridge = hub.add_bridge("br0").await.unwrap();
         let client = add_machine(&scratch, &hub, bridge, "client", (underlay(99), 1500)).await;
-        let mut world = Self { scratch, hosts: vec![], hub: hub.ns().clone(), client };
+        let mut cluster = Self { scratch, hosts: vec![], hub: hub.ns().clone(), client };
         for (number, mtu) in hosts.iter().enumerate() {
             let name = format!("host{number}");
             let ns =
-                add_machine(&world.scratch, &hub, bridge, &name, (underlay(number), *mtu)).await;
+                add_machine(&cluster.scratch, &hub, bridge, &name, (underlay(number), *mtu)).await;
             let config = NetConfig {
-                run_dir: world.scratch.path(&format!("run{number}")),
+                run_dir: cluster.scratch.path(&format!("run{number}")),
                 underlay: underlay(number).into(),
                 vxlan_port: VXLAN_PORT,
                 tunnel: vec![],
-                host_netns: Some(world.scratch.path(&name)),
+                host_netns: Some(cluster.scratch.path(&name)),
             };
             let net = NodeNet::open(config.clone()).await.unwrap();
-            world.hosts.push(Host { ns, net, config });
+            cluster.hosts.push(Host { ns, net, config });
         }
-        world.set_nodes(&[]).await;
-        world
+        cluster.set_nodes(&[]).await;
+        cluster
     }
 
     /// Sets every host's peers to the other hosts plus `extra_nodes`.
@@ -181,7 +181,7 @@ impl World {
 }
 
 async fn add_machine(
-    scratch: &Scratch,
+    scratch: &TempNamespaces,
     hub: &Links,
     bridge: u32,
     name: &str,
@@ -228,7 +228,7 @@ pub fn vip(net: u8, last: u8, backends: &[u8]) -> Vip {
 }
 
 /// Returns a routing mesh port that forwards to VIP 10.0.9.5 on the ingress network.
-pub fn published(protocol: Protocol, published: u16, target: u16) -> IngressPort {
+pub fn ingress_port(protocol: Protocol, published: u16, target: u16) -> IngressPort {
     let vip = address(9, 5);
     IngressPort { protocol, published, target, vip, host_ip: None, local: false }
 }
@@ -286,12 +286,12 @@ pub async fn request_tcp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<St
 }
 
 pub async fn request_udp(ns: &NetNs, to: impl Into<SocketAddr>) -> io::Result<String> {
-    let socket = udp(ns, to).await;
+    let socket = connect_udp(ns, to).await;
     ns.run(move || exchange(&socket)).await.unwrap()
 }
 
 /// Returns a connected UDP socket in `ns`.
-pub async fn udp(ns: &NetNs, to: impl Into<SocketAddr>) -> UdpSocket {
+pub async fn connect_udp(ns: &NetNs, to: impl Into<SocketAddr>) -> UdpSocket {
     let to = to.into();
     ns.run(move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
@@ -334,11 +334,11 @@ pub async fn ruleset(ns: &NetNs) -> String {
 }
 
 /// Lists the files under `dir` recursively.
-pub fn files(dir: &Path) -> Vec<String> {
+pub fn list_files(dir: &Path) -> Vec<String> {
     let mut paths = vec![];
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.path().is_dir() {
-            paths.extend(files(&entry.path()));
+            paths.extend(list_files(&entry.path()));
         } else {
             paths.push(entry.path().display().to_string());
         }

@@ -5,9 +5,9 @@ use crate::table::Protocol;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn host_routes_cover_all_tables_except_uplinks() {
-    let world = World::new(1).await;
-    let host = &world.hosts[0];
-    world.apply(1, &[], |_| {}).await;
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    cluster.apply(1, &[], |_| {}).await;
     let host_routes = async || {
         let routes = host.net.host_routes().await.unwrap();
         routes.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -30,13 +30,13 @@ async fn host_routes_cover_all_tables_except_uplinks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_drop_policy_until_uplinks_are_allowed() {
-    let world = World::new(1).await;
-    let host = &world.hosts[0];
-    world.apply(1, &[(0, 10)], |_| {}).await;
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    cluster.apply(1, &[(0, 10)], |_| {}).await;
     let port = host_port(8080, 80, Protocol::Tcp);
-    let container = world.container(0, 1, 10, vec![port]).await;
+    let container = cluster.container(0, 1, 10, vec![port]).await;
     serve_tcp(&container, 80, "a").await;
-    let request = async || request_tcp(&world.client, (underlay(0), 8080)).await;
+    let request = async || request_tcp(&cluster.client, (underlay(0), 8080)).await;
     assert!(request().await.is_ok());
     assert!(host.net.chains_blocking_containers().await.unwrap().is_empty());
     run_command(&host.ns, "nft add table ip filter").await;
@@ -54,9 +54,9 @@ async fn reports_drop_policy_until_uplinks_are_allowed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_chains_with_trailing_reject() {
-    let world = World::new(1).await;
-    let host = &world.hosts[0];
-    world.apply(1, &[], |_| {}).await;
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    cluster.apply(1, &[], |_| {}).await;
     let forward_blockers = async || host.net.chains_blocking_containers().await.unwrap();
     let input_blockers = async || host.net.chains_blocking_nodes(false).await.unwrap();
     for command in [
@@ -82,9 +82,9 @@ async fn reports_chains_with_trailing_reject() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_legacy_iptables_chains() {
-    let world = World::new(1).await;
-    let host = &world.hosts[0];
-    world.apply(1, &[], |_| {}).await;
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    cluster.apply(1, &[], |_| {}).await;
     if !is_installed("iptables-legacy") {
         return eprintln!("skipped: iptables-legacy is not installed");
     }

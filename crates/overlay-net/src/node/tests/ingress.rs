@@ -14,7 +14,7 @@ use crate::kernel::netns::NetNs;
 use crate::netlink::link::{Links, Selector};
 use crate::table::{IngressPort, NetworkTable, Protocol};
 
-fn serving(backends: &'static [u8]) -> impl Fn(&mut NetworkTable) {
+fn with_ingress_backends(backends: &'static [u8]) -> impl Fn(&mut NetworkTable) {
     move |table| {
         table.ingress = true;
         table.vips = vec![vip(9, 5, backends)];
@@ -22,11 +22,11 @@ fn serving(backends: &'static [u8]) -> impl Fn(&mut NetworkTable) {
 }
 
 fn tcp_and_udp_ports() -> Vec<IngressPort> {
-    vec![published(Protocol::Tcp, 8080, 80), published(Protocol::Udp, 5353, 53)]
+    vec![ingress_port(Protocol::Tcp, 8080, 80), ingress_port(Protocol::Udp, 5353, 53)]
 }
 
-async fn publish(world: &World, ports: &[IngressPort]) {
-    for host in &world.hosts {
+async fn publish(cluster: &TestCluster, ports: &[IngressPort]) {
+    for host in &cluster.hosts {
         host.net.set_ingress(ports.to_vec()).await.unwrap();
     }
 }
@@ -47,13 +47,13 @@ fn connect_from(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> std::io::Result<T
 
 #[tokio::test(flavor = "multi_thread")]
 async fn same_client_port_via_two_nodes_stays_distinct() {
-    let world = World::new(3).await;
-    world.apply(9, &[(2, 12)], serving(&[12])).await;
-    publish(&world, &tcp_and_udp_ports()).await;
-    let ns = world.container(2, 9, 12, vec![]).await;
+    let cluster = TestCluster::new(3).await;
+    cluster.apply(9, &[(2, 12)], with_ingress_backends(&[12])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
+    let ns = cluster.container(2, 9, 12, vec![]).await;
     serve_echo(&ns, 80).await;
     serve_udp(&ns, 53, "dns").await;
-    let streams = world.client.run(|| {
+    let streams = cluster.client.run(|| {
         [0, 1, 2].map(|host_index| {
             let from = (Ipv4Addr::UNSPECIFIED, 40_000);
             let mut stream = connect_from(from, (underlay(host_index), 8080)).unwrap();
@@ -64,7 +64,7 @@ async fn same_client_port_via_two_nodes_stays_distinct() {
     for mut stream in streams.await.unwrap() {
         echo(&mut stream).unwrap();
     }
-    let responses = world.client.run(|| {
+    let responses = cluster.client.run(|| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 40_001)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         [0, 1, 2].map(|host_index| {
@@ -80,26 +80,26 @@ async fn same_client_port_via_two_nodes_stays_distinct() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replies_reach_client_with_overlapping_address() {
-    let world = World::new(2).await;
-    world.apply(1, &[(1, 12)], |_| {}).await;
-    world.apply(9, &[(1, 12)], serving(&[12])).await;
-    publish(&world, &tcp_and_udp_ports()).await;
-    let ns = world.container_on(1, &[1, 9], 12, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(1, 12)], |_| {}).await;
+    cluster.apply(9, &[(1, 12)], with_ingress_backends(&[12])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
+    let ns = cluster.container_on(1, &[1, 9], 12, vec![]).await;
     serve_tcp(&ns, 80, "web").await;
     serve_udp(&ns, 53, "dns").await;
-    let links = Links::open(&world.client).await.unwrap();
+    let links = Links::open(&cluster.client).await.unwrap();
     // One client is in the ingress subnet and one is in the container's other subnet.
     let clients = [address(9, 77), address(1, 77)];
     for client in clients {
         links.add_address("eth0", client.into(), 32).await.unwrap();
-        for host in &world.hosts {
+        for host in &cluster.hosts {
             let outside = Links::open(&host.ns).await.unwrap();
             outside.add_route(client.into(), None, Some("eth0")).await.unwrap();
         }
     }
     for (client, host_index) in [(clients[0], 0), (clients[0], 1), (clients[1], 0), (clients[1], 1)]
     {
-        let response = world.client.run(move || {
+        let response = cluster.client.run(move || {
             let mut response = String::new();
             connect_from((client, 0), (underlay(host_index), 8080))?
                 .read_to_string(&mut response)?;
@@ -109,7 +109,7 @@ async fn replies_reach_client_with_overlapping_address() {
         assert_eq!(response, format!("web {client}"), "through host {host_index}");
     }
     // A UDP server bound to the wildcard address can only reply to clients outside its other networks.
-    let response = world.client.run(move || {
+    let response = cluster.client.run(move || {
         let socket = UdpSocket::bind((clients[0], 0)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         socket.connect((underlay(0), 5353)).unwrap();
@@ -120,19 +120,20 @@ async fn replies_reach_client_with_overlapping_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_port_serves_only_on_nodes_with_backends() {
-    let world = World::new(3).await;
-    world.apply(9, &[(1, 11), (2, 12)], serving(&[11, 12])).await;
-    let local = IngressPort { local: true, ..published(Protocol::Tcp, 8080, 80) };
-    publish(&world, &[local]).await;
+    let cluster = TestCluster::new(3).await;
+    cluster.apply(9, &[(1, 11), (2, 12)], with_ingress_backends(&[11, 12])).await;
+    let local = IngressPort { local: true, ..ingress_port(Protocol::Tcp, 8080, 80) };
+    publish(&cluster, &[local]).await;
     for (host, last) in [(1, 11), (2, 12)] {
-        let ns = world.container(host, 9, last, vec![]).await;
+        let ns = cluster.container(host, 9, last, vec![]).await;
         serve_tcp(&ns, 80, &format!("{last}")).await;
     }
-    let err = request_tcp(&world.client, (underlay(0), 8080)).await.unwrap_err();
+    let err = request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
     for _ in 0..4 {
         for (host_index, last) in [(1, 11), (2, 12)] {
-            let response = request_tcp(&world.client, (underlay(host_index), 8080)).await.unwrap();
+            let response =
+                request_tcp(&cluster.client, (underlay(host_index), 8080)).await.unwrap();
             assert_eq!(response, format!("{last} 192.0.2.100"));
         }
     }
@@ -140,8 +141,8 @@ async fn local_port_serves_only_on_nodes_with_backends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_share_port_on_different_host_addresses() {
-    let world = World::new(2).await;
-    world
+    let cluster = TestCluster::new(2).await;
+    cluster
         .apply(9, &[(1, 11), (1, 12)], |table| {
             table.ingress = true;
             table.vips = vec![vip(9, 5, &[11]), vip(9, 6, &[12])];
@@ -150,39 +151,39 @@ async fn services_share_port_on_different_host_addresses() {
     let port_on = |ip, vip| IngressPort {
         host_ip: Some(ip),
         vip: address(9, vip),
-        ..published(Protocol::Tcp, 8080, 80)
+        ..ingress_port(Protocol::Tcp, 8080, 80)
     };
-    publish(&world, &[port_on(Ipv4Addr::LOCALHOST, 5), port_on(underlay(0), 6)]).await;
+    publish(&cluster, &[port_on(Ipv4Addr::LOCALHOST, 5), port_on(underlay(0), 6)]).await;
     for last in [11, 12] {
-        serve_tcp(&world.container(1, 9, last, vec![]).await, 80, &format!("{last}")).await;
+        serve_tcp(&cluster.container(1, 9, last, vec![]).await, 80, &format!("{last}")).await;
     }
-    let (first, second) = (&world.hosts[0].ns, &world.hosts[1].ns);
+    let (first, second) = (&cluster.hosts[0].ns, &cluster.hosts[1].ns);
     let loopback = (Ipv4Addr::LOCALHOST, 8080);
     assert!(request_tcp(first, loopback).await.unwrap().starts_with("11 "));
     assert!(request_tcp(second, loopback).await.unwrap().starts_with("11 "));
-    assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "12 192.0.2.100");
-    let closed = request_tcp(&world.client, (underlay(1), 8080)).await.unwrap_err();
+    assert_eq!(request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap(), "12 192.0.2.100");
+    let closed = request_tcp(&cluster.client, (underlay(1), 8080)).await.unwrap_err();
     assert_eq!(closed.kind(), ErrorKind::ConnectionRefused, "{closed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ingress_egress_follows_other_networks() {
-    let world = World::new(2).await;
-    serve_tcp(&world.client, 80, "world").await;
-    world.apply(1, &[(1, 11)], |_| {}).await;
-    world.apply(2, &[(1, 12)], |table| table.internal = true).await;
-    world.apply(9, &[(1, 11), (1, 12)], serving(&[11, 12])).await;
-    publish(&world, &tcp_and_udp_ports()).await;
-    let open = world.container_on(1, &[1, 9], 11, vec![]).await;
-    let closed = world.container_on(1, &[2, 9], 12, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    serve_tcp(&cluster.client, 80, "world").await;
+    cluster.apply(1, &[(1, 11)], |_| {}).await;
+    cluster.apply(2, &[(1, 12)], |table| table.internal = true).await;
+    cluster.apply(9, &[(1, 11), (1, 12)], with_ingress_backends(&[11, 12])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
+    let open = cluster.container_on(1, &[1, 9], 11, vec![]).await;
+    let closed = cluster.container_on(1, &[2, 9], 12, vec![]).await;
     for (ns, tag) in [(&open, "open"), (&closed, "closed")] {
         serve_tcp(ns, 80, tag).await;
         serve_udp(ns, 53, tag).await;
     }
     let (mut tcp, mut udp) = (BTreeSet::new(), BTreeSet::new());
     for _ in 0..2 {
-        tcp.insert(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap());
-        udp.insert(request_udp(&world.client, (underlay(0), 5353)).await.unwrap());
+        tcp.insert(request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap());
+        udp.insert(request_udp(&cluster.client, (underlay(0), 5353)).await.unwrap());
     }
     let expected = ["closed 192.0.2.100", "open 192.0.2.100"].map(str::to_owned);
     assert_eq!((tcp, udp), (expected.clone().into(), expected.into()));
@@ -198,25 +199,25 @@ async fn ingress_egress_follows_other_networks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_fail_over_from_removed_backend() {
-    let world = World::new(3).await;
+    let cluster = TestCluster::new(3).await;
     let endpoints = [(1, 11), (2, 12)];
-    world.apply(9, &endpoints, serving(&[11])).await;
-    publish(&world, &tcp_and_udp_ports()).await;
+    cluster.apply(9, &endpoints, with_ingress_backends(&[11])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
     for (host, last) in endpoints {
-        let ns = world.container(host, 9, last, vec![]).await;
+        let ns = cluster.container(host, 9, last, vec![]).await;
         serve_echo(&ns, 80).await;
         serve_udp(&ns, 53, &format!("{last}")).await;
     }
-    let socket = udp(&world.client, (underlay(0), 5353)).await;
+    let socket = connect_udp(&cluster.client, (underlay(0), 5353)).await;
     assert_eq!(exchange(&socket).unwrap(), "11 192.0.2.100");
     let to = (underlay(0), 8080);
-    let mut stream = world.client.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
+    let mut stream = cluster.client.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
     echo(&mut stream).unwrap();
-    world.apply(9, &endpoints, serving(&[12])).await;
+    cluster.apply(9, &endpoints, with_ingress_backends(&[12])).await;
     assert_eq!(exchange(&socket).unwrap(), "11 192.0.2.100", "draining");
     echo(&mut stream).unwrap();
-    world.hosts[1].net.delete_sandbox("c11").await.unwrap();
-    world.apply(9, &endpoints[1..], serving(&[12])).await;
+    cluster.hosts[1].net.delete_sandbox("c11").await.unwrap();
+    cluster.apply(9, &endpoints[1..], with_ingress_backends(&[12])).await;
     assert_eq!(exchange(&socket).unwrap(), "12 192.0.2.100");
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
@@ -224,22 +225,22 @@ async fn clients_fail_over_from_removed_backend() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn policy_routes_are_repaired_and_pruned() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(1, 12)];
-    world.apply(9, &endpoints, serving(&[12])).await;
-    publish(&world, &tcp_and_udp_ports()).await;
-    serve_tcp(&world.container(1, 9, 12, vec![]).await, 80, "web").await;
-    let pin = world.hosts[1].config.run_dir.join("net/network/net9");
+    cluster.apply(9, &endpoints, with_ingress_backends(&[12])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
+    serve_tcp(&cluster.container(1, 9, 12, vec![]).await, 80, "web").await;
+    let pin = cluster.hosts[1].config.run_dir.join("net/network/net9");
     let links = Links::open(&NetNs::open(&pin).unwrap()).await.unwrap();
     let selector = Selector::Mark(200);
     assert!(links.policy_routes().await.unwrap().contains_key(&selector));
     links.delete_policy_route(selector).await.unwrap();
-    assert!(!world.hosts[1].net.repair().await.is_empty());
-    assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "web 192.0.2.100");
-    let mut without_peers = world.table(9, 1, &[]);
-    serving(&[12])(&mut without_peers);
+    assert!(!cluster.hosts[1].net.repair().await.is_empty());
+    assert_eq!(request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap(), "web 192.0.2.100");
+    let mut without_peers = cluster.table(9, 1, &[]);
+    with_ingress_backends(&[12])(&mut without_peers);
     without_peers.peers.clear();
-    world.hosts[1].net.apply(without_peers.clone()).await.unwrap();
+    cluster.hosts[1].net.apply(without_peers.clone()).await.unwrap();
     assert!(!links.policy_routes().await.unwrap().contains_key(&selector));
-    assert_eq!(world.hosts[1].net.apply(without_peers).await.unwrap().changes, 0);
+    assert_eq!(cluster.hosts[1].net.apply(without_peers).await.unwrap().changes, 0);
 }

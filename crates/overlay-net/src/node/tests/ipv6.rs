@@ -25,12 +25,12 @@ fn ipv6_address(net: u8, last: u8) -> Ipv6Addr {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dual_stack_works_within_and_across_hosts() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
-    world.apply(1, &endpoints, with_ipv6).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
-    let c = world.container(1, 1, 12, vec![]).await;
+    cluster.apply(1, &endpoints, with_ipv6).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
+    let b = cluster.container(1, 1, 11, vec![]).await;
+    let c = cluster.container(1, 1, 12, vec![]).await;
     serve_tcp(&b, 80, "b").await;
     for (from, last) in [(&a, 10), (&c, 12)] {
         let ipv4_response = request_tcp(from, (address(1, 11), 80)).await.unwrap();
@@ -44,14 +44,14 @@ async fn dual_stack_works_within_and_across_hosts() {
     // There is no IPv6 route out of the network.
     let err = request_tcp(&a, ("2001:db8::1".parse::<Ipv6Addr>().unwrap(), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
-    let mut table = world.table(1, 0, &endpoints);
+    let mut table = cluster.table(1, 0, &endpoints);
     with_ipv6(&mut table);
-    assert_eq!(world.hosts[0].net.apply(table).await.unwrap().changes, 0);
+    assert_eq!(cluster.hosts[0].net.apply(table).await.unwrap().changes, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vips_share_backends_across_address_families() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
     let services = |backends: &'static [u8]| {
         move |table: &mut NetworkTable| {
@@ -59,11 +59,11 @@ async fn vips_share_backends_across_address_families() {
             table.vips = vec![vip(1, 5, backends), vip(1, 6, &[])];
         }
     };
-    world.apply(1, &endpoints, services(&[11, 12])).await;
-    let client = world.container(0, 1, 10, vec![]).await;
+    cluster.apply(1, &endpoints, services(&[11, 12])).await;
+    let client = cluster.container(0, 1, 10, vec![]).await;
     let mut servers = vec![];
     for (host, last) in [(0, 11), (1, 12)] {
-        let ns = world.container(host, 1, last, vec![]).await;
+        let ns = cluster.container(host, 1, last, vec![]).await;
         serve_tcp(&ns, 80, &format!("{last}")).await;
         servers.push(ns);
     }
@@ -77,7 +77,7 @@ async fn vips_share_backends_across_address_families() {
     assert_eq!(responses, BTreeMap::from(expected));
     let err = request_tcp(&client, (ipv6_address(1, 6), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::ConnectionRefused, "{err}");
-    world.apply(1, &endpoints, services(&[11])).await;
+    cluster.apply(1, &endpoints, services(&[11])).await;
     for _ in 0..4 {
         let response = request_tcp(&client, (ipv6_address(1, 5), 80)).await.unwrap();
         assert_eq!(response, format!("11 {}", ipv6_address(1, 10)));
@@ -89,10 +89,10 @@ async fn vips_share_backends_across_address_families() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_cannot_spoof_ipv6_source() {
-    let world = World::new(1).await;
-    world.apply(1, &[], with_ipv6).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(0, 1, 11, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], with_ipv6).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
+    let b = cluster.container(0, 1, 11, vec![]).await;
     let links = Links::open(&a).await.unwrap();
     let link = links.index("eth0").await.unwrap();
     links.add_address_by_index(link, ipv6_address(1, 77).into(), 128, true).await.unwrap();
@@ -126,17 +126,17 @@ async fn received_from(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repairs_deleted_ipv6_state() {
-    let world = World::new(2).await;
+    let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11)];
     let change = |table: &mut NetworkTable| {
         with_ipv6(table);
         table.vips = vec![vip(1, 5, &[11])];
     };
-    world.apply(1, &endpoints, change).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
+    cluster.apply(1, &endpoints, change).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
+    let b = cluster.container(1, 1, 11, vec![]).await;
     serve_tcp(&b, 80, "b").await;
-    let pin = world.hosts[0].config.run_dir.join("net/network/net1");
+    let pin = cluster.hosts[0].config.run_dir.join("net/network/net1");
     let inner = NetNs::open(&pin).unwrap();
     let links = Links::open(&inner).await.unwrap();
     for round in 0..4 {
@@ -149,25 +149,25 @@ async fn repairs_deleted_ipv6_state() {
             }
             _ => links.delete("vx4097").await.unwrap(),
         }
-        assert!(!world.hosts[0].net.repair().await.is_empty(), "round {round}");
+        assert!(!cluster.hosts[0].net.repair().await.is_empty(), "round {round}");
         let response = request_tcp(&a, (ipv6_address(1, 5), 80)).await.unwrap();
         assert_eq!(response, format!("b {}", ipv6_address(1, 10)), "round {round}");
-        assert!(world.hosts[0].net.repair().await.is_empty(), "round {round}");
+        assert!(cluster.hosts[0].net.repair().await.is_empty(), "round {round}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_containers_reach_added_subnet() {
-    let world = World::new(2).await;
-    world.apply(1, &[(0, 10), (1, 11)], |table| table.internal = true).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let b = world.container(1, 1, 11, vec![]).await;
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], |table| table.internal = true).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
+    let b = cluster.container(1, 1, 11, vec![]).await;
     serve_echo(&b, 80).await;
     let to = (address(1, 11), 80);
     let mut stream = a.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
     echo(&mut stream).unwrap();
     let new_address = Ipv4Addr::new(10, 77, 0, 5);
-    let grow = |table: &mut NetworkTable| {
+    let add_subnet = |table: &mut NetworkTable| {
         table.internal = true;
         table.extra_subnets = vec!["10.77.0.0/24".parse().unwrap()];
         if table.node_address == Ipv4Addr::new(10, 0, 1, 200) {
@@ -177,9 +177,10 @@ async fn running_containers_reach_added_subnet() {
                 .push(crate::table::RemoteEndpoint { address: new_address, node_address });
         }
     };
-    world.apply(1, &[(0, 10), (1, 11)], grow).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], add_subnet).await;
     let attachment = Attachment::new("net1", new_address);
-    let sandbox = world.hosts[1].net.create_sandbox("far", vec![attachment], vec![]).await.unwrap();
+    let sandbox =
+        cluster.hosts[1].net.create_sandbox("far", vec![attachment], vec![]).await.unwrap();
     let c = NetNs::open(&sandbox.netns).unwrap();
     serve_tcp(&c, 80, "c").await;
     assert_eq!(request_tcp(&a, (new_address, 80)).await.unwrap(), "c 10.0.1.10");
@@ -190,9 +191,9 @@ async fn running_containers_reach_added_subnet() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_supports_custom_mac_and_extra_addresses() {
-    let world = World::new(1).await;
-    world.apply(1, &[], with_ipv6).await;
-    let other = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], with_ipv6).await;
+    let other = cluster.container(0, 1, 10, vec![]).await;
     let mac = [2, 0, 0, 0, 0, 7];
     let extra: Vec<IpAddr> = ["fd00:1::7", "169.254.8.8"].map(|a| a.parse().unwrap()).to_vec();
     let attachment = Attachment {
@@ -200,7 +201,8 @@ async fn container_supports_custom_mac_and_extra_addresses() {
         extra: extra.clone(),
         ..Attachment::new("net1", address(1, 11))
     };
-    let sandbox = world.hosts[0].net.create_sandbox("own", vec![attachment], vec![]).await.unwrap();
+    let sandbox =
+        cluster.hosts[0].net.create_sandbox("own", vec![attachment], vec![]).await.unwrap();
     let ns = NetNs::open(&sandbox.netns).unwrap();
     let link = Links::open(&ns).await.unwrap().find("eth0").await.unwrap().unwrap();
     assert_eq!(link.mac, Some(mac));

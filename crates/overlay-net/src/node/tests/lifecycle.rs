@@ -13,49 +13,49 @@ use crate::table::{Attachment, Protocol};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_daemon_restores_state_without_interruption() {
-    let mut world = World::new(1).await;
-    world.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
-    world
+    let mut cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
+    cluster
         .apply(9, &[], |table| {
             table.ingress = true;
             table.vips = vec![vip(9, 5, &[12])];
         })
         .await;
-    world.hosts[0].net.set_ingress(vec![published(Protocol::Tcp, 9090, 80)]).await.unwrap();
-    let a = world.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-    let c = world.container(0, 9, 12, vec![]).await;
+    cluster.hosts[0].net.set_ingress(vec![ingress_port(Protocol::Tcp, 9090, 80)]).await.unwrap();
+    let a = cluster.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
+    let c = cluster.container(0, 9, 12, vec![]).await;
     serve_tcp(&a, 80, "a").await;
     serve_tcp(&c, 80, "c").await;
-    let config = world.hosts[0].config.clone();
+    let config = cluster.hosts[0].config.clone();
     let restarted = NodeNet::open(config).await.unwrap();
-    world.hosts[0].net = restarted;
-    let net = world.hosts[0].net.clone();
+    cluster.hosts[0].net = restarted;
+    let net = cluster.hosts[0].net.clone();
     assert_eq!(net.sandboxes().await, ["c10", "c12"]);
     assert_eq!(net.list().await, ["net1", "net9"]);
     // Traffic flows before any table is applied.
-    assert_eq!(request_tcp(&world.client, (underlay(0), 8080)).await.unwrap(), "a 192.0.2.100");
-    assert_eq!(request_tcp(&world.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
-    let mut table = world.table(1, 0, &[]);
+    assert_eq!(request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap(), "a 192.0.2.100");
+    assert_eq!(request_tcp(&cluster.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
+    let mut table = cluster.table(1, 0, &[]);
     table.vips = vec![vip(1, 5, &[10])];
     // Only the rules are reapplied, because the new daemon cannot verify that they are unmodified.
     assert_eq!(net.apply(table.clone()).await.unwrap().changes, 1);
     assert_eq!(net.apply(table).await.unwrap().changes, 0);
-    let same = world.container(0, 1, 10, vec![]).await;
-    assert_eq!(request_tcp(&same, (address(1, 5), 80)).await.unwrap(), "a 10.0.1.200");
-    assert_eq!(request_tcp(&world.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
+    let reopened = cluster.container(0, 1, 10, vec![]).await;
+    assert_eq!(request_tcp(&reopened, (address(1, 5), 80)).await.unwrap(), "a 10.0.1.200");
+    assert_eq!(request_tcp(&cluster.client, (underlay(0), 9090)).await.unwrap(), "c 192.0.2.100");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restart_completes_partial_link_and_keeps_custom_route() {
-    let mut world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let partial = world.container(0, 1, 10, vec![]).await;
-    let customized = world.container(0, 1, 11, vec![]).await;
+    let mut cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let partial = cluster.container(0, 1, 10, vec![]).await;
+    let customized = cluster.container(0, 1, 11, vec![]).await;
     run_command(&partial, "ip link set eth0 down").await;
     run_command(&partial, "ip addr flush dev eth0").await;
     run_command(&customized, "ip route replace default dev lo").await;
-    world.hosts[0].net = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
-    world.apply(1, &[], |_| {}).await;
+    cluster.hosts[0].net = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
+    cluster.apply(1, &[], |_| {}).await;
     serve_tcp(&customized, 80, "whole").await;
     assert_eq!(request_tcp(&partial, (address(1, 11), 80)).await.unwrap(), "whole 10.0.1.10");
     let routes = Links::open(&customized).await.unwrap().routes().await.unwrap();
@@ -64,26 +64,26 @@ async fn restart_completes_partial_link_and_keeps_custom_route() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_recovers_from_deleted_dependency() {
-    let world = World::new(2).await;
-    world.apply(1, &[(0, 10)], |_| {}).await;
-    let a = world.container(0, 1, 10, vec![]).await;
-    let pin = world.hosts[0].config.run_dir.join("net/network/net1");
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10)], |_| {}).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
+    let pin = cluster.hosts[0].config.run_dir.join("net/network/net1");
     let links = Links::open(&NetNs::open(&pin).unwrap()).await.unwrap();
     links.delete("vx4097").await.unwrap();
-    let b = world.container(1, 1, 11, vec![]).await;
+    let b = cluster.container(1, 1, 11, vec![]).await;
     serve_tcp(&b, 80, "b").await;
-    world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
     assert_eq!(request_tcp(&a, (address(1, 11), 80)).await.unwrap(), "b 10.0.1.10");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deletion_cleans_up_and_allows_id_reuse() {
-    let world = World::new(1).await;
-    let net = &world.hosts[0].net;
-    let outside = Links::open(&world.hosts[0].ns).await.unwrap();
+    let cluster = TestCluster::new(1).await;
+    let net = &cluster.hosts[0].net;
+    let outside = Links::open(&cluster.hosts[0].ns).await.unwrap();
     let before = outside.list().await.unwrap().len();
-    world.apply(1, &[], |_| {}).await;
-    world.apply(2, &[], |_| {}).await;
+    cluster.apply(1, &[], |_| {}).await;
+    cluster.apply(2, &[], |_| {}).await;
     let attachments: Vec<_> =
         [1, 2].into_iter().map(|n| Attachment::new(format!("net{n}"), address(n, 10))).collect();
     for _ in 0..3 {
@@ -94,7 +94,7 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
         assert!(inner.find("eth0").await.unwrap().is_some_and(|link| link.up && link.mtu == 1450));
         assert!(inner.find("eth1").await.unwrap().is_some_and(|link| link.up));
         serve_tcp(&ns, 80, "a").await;
-        request_tcp(&world.client, (underlay(0), 8080)).await.unwrap();
+        request_tcp(&cluster.client, (underlay(0), 8080)).await.unwrap();
         let err = net.remove("net2").await.unwrap_err();
         assert!(matches!(err, NetError::NetworkInUse { .. }), "{err}");
         net.delete_sandbox("c10").await.unwrap();
@@ -105,21 +105,21 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
     net.remove("net2").await.unwrap();
     assert_eq!(outside.list().await.unwrap().len(), before);
     assert!(net.list().await.is_empty());
-    let mut remaining = files(&world.hosts[0].config.run_dir);
+    let mut remaining = list_files(&cluster.hosts[0].config.run_dir);
     // The peer list is retained because it does not belong to a network.
     remaining.retain(|file| !file.ends_with("nodes-addresses.json"));
     assert!(remaining.is_empty(), "{remaining:?}");
     // The VNI can be reused by another network.
-    let mut table = world.table(1, 0, &[]);
+    let mut table = cluster.table(1, 0, &[]);
     table.id = "another".to_owned();
     net.apply(table).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replaces_leftovers_from_crash() {
-    let world = World::new(1).await;
-    let host_links = Links::open(&world.hosts[0].ns).await.unwrap();
-    let other_ns = world.scratch.ns("unrelated").await;
+    let cluster = TestCluster::new(1).await;
+    let host_links = Links::open(&cluster.hosts[0].ns).await.unwrap();
+    let other_ns = cluster.scratch.ns("unrelated").await;
     let other_links = Links::open(&other_ns).await.unwrap();
     let stray = |name| Veth {
         name,
@@ -133,42 +133,42 @@ async fn replaces_leftovers_from_crash() {
     };
     let (uplink, port) = (naming::uplink("net1"), naming::veth("net1", "c10"));
     host_links.add_veth(&stray(&uplink)).await.unwrap();
-    let run = &world.hosts[0].config.run_dir;
+    let run = &cluster.hosts[0].config.run_dir;
     std::fs::write(run.join("net/network/net1"), "").unwrap();
     std::fs::write(run.join("net/sandbox/c10"), "").unwrap();
-    world.apply(1, &[], |_| {}).await;
+    cluster.apply(1, &[], |_| {}).await;
     assert_eq!(other_links.find("left").await.unwrap(), None);
     let inner = NetNs::open(&run.join("net/network/net1")).unwrap();
     let links = Links::open(&inner).await.unwrap();
     links.add_veth(&stray(&port)).await.unwrap();
-    let a = world.container(0, 1, 10, vec![]).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
     assert_eq!(other_links.find("left").await.unwrap(), None);
     links.add_veth(&stray("c123")).await.unwrap();
-    serve_tcp(&world.client, 80, "world").await;
-    assert!(!world.hosts[0].net.repair().await.is_empty());
+    serve_tcp(&cluster.client, 80, "world").await;
+    assert!(!cluster.hosts[0].net.repair().await.is_empty());
     assert_eq!(links.find("c123").await.unwrap(), None);
     assert_eq!(request_tcp(&a, (underlay(99), 80)).await.unwrap(), "world 192.0.2.1");
     // A restarted daemon removes namespaces that have no record.
     NetNs::create(&run.join("net/sandbox/orphan")).await.unwrap();
-    let restarted = NodeNet::open(world.hosts[0].config.clone()).await.unwrap();
+    let restarted = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
     assert_eq!(restarted.sandboxes().await, ["c10"]);
     assert!(!run.join("net/sandbox/orphan").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dns_queries_are_dropped_while_server_is_down() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let a = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let a = cluster.container(0, 1, 10, vec![]).await;
     let server = (std::net::Ipv4Addr::new(127, 0, 0, 11), 53);
     let query = async || {
-        let socket = udp(&a, server).await;
+        let socket = connect_udp(&a, server).await;
         socket.set_read_timeout(Some(std::time::Duration::from_millis(100))).unwrap();
         exchange(&socket)
     };
     let err = query().await.unwrap_err();
     assert_eq!(err.kind(), std::io::ErrorKind::WouldBlock, "{err}");
-    let (socket, _) = world.hosts[0].net.resolver_sockets("c10").await.unwrap();
+    let (socket, _) = cluster.hosts[0].net.resolver_sockets("c10").await.unwrap();
     socket.set_nonblocking(false).unwrap();
     std::thread::spawn(move || {
         let (_, from) = socket.recv_from(&mut [0; 8]).unwrap();
@@ -179,10 +179,10 @@ async fn dns_queries_are_dropped_while_server_is_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn creates_and_deletes_sandboxes_concurrently() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let net = &world.hosts[0].net;
-    let creations = (10..40).map(|last| world.container(0, 1, last, vec![]));
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let net = &cluster.hosts[0].net;
+    let creations = (10..40).map(|last| cluster.container(0, 1, last, vec![]));
     let namespaces = futures::future::join_all(creations).await;
     serve_tcp(&namespaces[0], 80, "first").await;
     for (ns, last) in namespaces.iter().zip(10..40).skip(1) {
@@ -192,19 +192,19 @@ async fn creates_and_deletes_sandboxes_concurrently() {
     let ids = net.sandboxes().await;
     futures::future::join_all(ids.iter().map(|id| net.delete_sandbox(id))).await;
     net.wait_deleted().await;
-    let remaining = files(&world.hosts[0].config.run_dir.join("net/sandbox"));
+    let remaining = list_files(&cluster.hosts[0].config.run_dir.join("net/sandbox"));
     assert!(remaining.is_empty(), "{remaining:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_attachments_and_duplicate_vni() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let net = &world.hosts[0].net;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let net = &cluster.hosts[0].net;
     let attach = |network: &str, address: &str| {
         vec![Attachment::new(network, address.parse::<IpAddr>().unwrap())]
     };
-    let _a = world.container(0, 1, 10, vec![]).await;
+    let _a = cluster.container(0, 1, 10, vec![]).await;
     for (network, address, reason) in [
         ("net7", "10.0.1.11", "network net7 is not present"),
         ("net1", "10.0.2.11", "not in subnet 10.0.1.0/24"),
@@ -214,7 +214,7 @@ async fn rejects_invalid_attachments_and_duplicate_vni() {
         let error = net.create_sandbox("x", attach(network, address), vec![]).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
-    let mut conflicting = world.table(1, 0, &[]);
+    let mut conflicting = cluster.table(1, 0, &[]);
     conflicting.id = "rival".to_owned();
     let error = net.apply(conflicting).await.unwrap_err().to_string();
     assert!(error.contains("rival") && error.contains("net1"), "{error}");
@@ -223,9 +223,9 @@ async fn rejects_invalid_attachments_and_duplicate_vni() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rps_mask_matches_irq_affinity() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let inner = NetNs::open(&world.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let inner = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let read = || std::fs::read_to_string("/proc/sys/net/core/rps_default_mask");
     let Ok(rps_mask) = inner.run(read).await.unwrap() else {
         println!("skipped: rps_default_mask requires Linux 6.3");
@@ -237,11 +237,11 @@ async fn rps_mask_matches_irq_affinity() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unencrypted_network_enables_flow_steering() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    world.container(0, 1, 10, vec![]).await;
-    let inner = NetNs::open(&world.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
-    for link in [naming::veth("net1", "c10"), naming::vxlan(world.table(1, 0, &[]).vni)] {
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    cluster.container(0, 1, 10, vec![]).await;
+    let inner = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
+    for link in [naming::veth("net1", "c10"), naming::vxlan(cluster.table(1, 0, &[]).vni)] {
         let flows = inner.run(move || rps::link_flow_count(&link)).await.unwrap();
         assert_eq!(flows.unwrap().trim(), "1024");
     }
@@ -249,9 +249,9 @@ async fn unencrypted_network_enables_flow_steering() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_has_large_tcp_send_buffer() {
-    let world = World::new(1).await;
-    world.apply(1, &[], |_| {}).await;
-    let container = world.container(0, 1, 10, vec![]).await;
+    let cluster = TestCluster::new(1).await;
+    cluster.apply(1, &[], |_| {}).await;
+    let container = cluster.container(0, 1, 10, vec![]).await;
     let read = || std::fs::read_to_string("/proc/sys/net/ipv4/tcp_wmem");
     let sizes = container.run(read).await.unwrap().unwrap();
     let max_size: u64 = sizes.split_whitespace().last().unwrap().parse().unwrap();

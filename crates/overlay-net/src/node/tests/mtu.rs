@@ -53,7 +53,7 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
     let encrypted = plain.map(|(hosts, expected)| (hosts, true, expected - 60));
     let plain = plain.map(|(hosts, expected)| (hosts, false, expected));
     for (hosts, encrypted, expected) in plain.into_iter().chain(encrypted) {
-        let world = World::with_mtus(hosts).await;
+        let world = TestCluster::with_mtus(hosts).await;
         world.start_tunnels().await;
         let ipv6 = Ipv6Subnet {
             subnet: "fd00::/64".parse().unwrap(),
@@ -80,7 +80,7 @@ async fn container_mtu_matches_jumbo_and_small_underlays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn route_mtu_limits_container_mtu() {
-    let world = World::with_mtus(&[1500, 1500]).await;
+    let world = TestCluster::with_mtus(&[1500, 1500]).await;
     world.hosts[0]
         .ns
         .run(|| {
@@ -97,7 +97,7 @@ async fn route_mtu_limits_container_mtu() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requested_mtu_is_used_if_it_fits() {
-    let world = World::with_mtus(&[1500, 1450]).await;
+    let world = TestCluster::with_mtus(&[1500, 1450]).await;
     let table_with_mtu = |host_index: usize, mtu: u32| {
         let mut table = world.table(1, host_index, &[]);
         with_peer_mtus(&[1500, 1450])(&mut table);
@@ -120,7 +120,7 @@ async fn requested_mtu_is_used_if_it_fits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_containers_follow_underlay_mtu_changes() {
-    let world = World::with_mtus(&[1500, 1500]).await;
+    let world = TestCluster::with_mtus(&[1500, 1500]).await;
     world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
     let a = world.container(0, 1, 10, vec![]).await;
     let b = world.container(1, 1, 11, vec![]).await;
@@ -143,7 +143,7 @@ async fn running_containers_follow_underlay_mtu_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mss_is_clamped_to_route_mtu() {
-    let world = World::with_mtus(&[1500, 1500]).await;
+    let world = TestCluster::with_mtus(&[1500, 1500]).await;
     world.apply(1, &[(0, 10), (1, 11)], |_| {}).await;
     let a = world.container(0, 1, 10, vec![]).await;
     let b = world.container(1, 1, 11, vec![]).await;

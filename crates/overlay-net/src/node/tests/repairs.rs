@@ -129,7 +129,7 @@ const CASES: [Case; 24] = [
 
 /// Two hosts with one container each, plus a connection on a second network that no fault should affect.
 struct Fixture {
-    world: World,
+    world: TestCluster,
     network: NetNs,
     container: NetNs,
     unrelated: TcpStream,
@@ -137,7 +137,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let world = World::new(2).await;
+        let world = TestCluster::new(2).await;
         world.apply(1, &[(0, 10), (1, 11)], dual_stack).await;
         world.apply(2, &[], |table| table.vips = vec![vip(2, 5, &[21])]).await;
         let container = world.container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;

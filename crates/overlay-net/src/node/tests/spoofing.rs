@@ -36,7 +36,7 @@ async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unencrypted_network_accepts_frames_only_from_nodes() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.apply(1, &[(1, 20)], |_| {}).await;
     world.apply(2, &[(0, 30), (1, 31)], |_| {}).await;
     let container = world.container(1, 1, 20, vec![]).await;
@@ -94,7 +94,7 @@ async fn unencrypted_network_accepts_frames_only_from_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_cannot_reach_wireguard_port() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.apply(1, &[(0, 10)], |_| {}).await;
     let container = world.container(0, 1, 10, vec![]).await;
     let port = world.hosts[0].net.data_path_port(true);
@@ -116,7 +116,7 @@ async fn containers_cannot_reach_wireguard_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_filter_updates_despite_write_failures() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.apply(1, &[(1, 20)], |_| {}).await;
     let container = world.container(1, 1, 20, vec![]).await;
     let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();

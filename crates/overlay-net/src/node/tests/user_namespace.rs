@@ -32,7 +32,7 @@ async fn create_sandbox(net: &NodeNet, last: u8) -> Sandbox {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn private_sandbox_is_owned_and_reachable() {
-    let mut world = World::new(1).await;
+    let mut world = TestCluster::new(1).await;
     world.apply(1, &[], |_| {}).await;
     let plain = world.container(0, 1, 10, vec![]).await;
     let (a, b) = (
@@ -42,7 +42,7 @@ async fn private_sandbox_is_owned_and_reachable() {
     let host = std::fs::metadata("/proc/self/ns/user").unwrap().ino();
     let owners = [owner_inode(&a.netns), owner_inode(&b.netns)];
     assert!(owners[0] != owners[1] && !owners.contains(&host));
-    assert!(a.ids.is_some() && b.ids.is_some() && a.ids != b.ids);
+    assert!(a.base_uid.is_some() && b.base_uid.is_some() && a.base_uid != b.base_uid);
     let inside = crate::kernel::netns::NetNs::open(&a.netns).unwrap();
     serve_tcp(&inside, 80, "a").await;
     assert_eq!(request_tcp(&plain, (address(1, 11), 80)).await.unwrap(), "a 10.0.1.10");

@@ -14,7 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cross_host_traffic_preserves_source_address() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
     world.apply(1, &endpoints, |_| {}).await;
     let a = world.container(0, 1, 10, vec![]).await;
@@ -34,7 +34,7 @@ async fn cross_host_traffic_preserves_source_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vip_balances_connections_and_preserves_source() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
     world.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11, 12])]).await;
     let client = world.container(0, 1, 10, vec![]).await;
@@ -57,7 +57,7 @@ async fn vip_balances_connections_and_preserves_source() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn container_reaches_itself_through_vip() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     world.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[10])]).await;
     let container = world.container(0, 1, 10, vec![]).await;
     serve_tcp(&container, 80, "me").await;
@@ -68,7 +68,7 @@ async fn container_reaches_itself_through_vip() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vip_without_backends_rejects_immediately() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     world.apply(1, &[], |table| table.vips = vec![vip(1, 5, &[])]).await;
     let client = world.container(0, 1, 10, vec![]).await;
     for _ in 0..20 {
@@ -81,13 +81,14 @@ async fn vip_without_backends_rejects_immediately() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draining_keeps_flows_and_removal_moves_them() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
-    let serve = |world: &World, backends: &'static [u8], endpoints: &'static [(usize, u8)]| {
-        let mut table = world.table(1, 0, endpoints);
-        table.vips = vec![vip(1, 5, backends)];
-        table
-    };
+    let table_with_backends =
+        |world: &TestCluster, backends: &'static [u8], endpoints: &'static [(usize, u8)]| {
+            let mut table = world.table(1, 0, endpoints);
+            table.vips = vec![vip(1, 5, backends)];
+            table
+        };
     world.apply(1, &endpoints, |_| {}).await;
     let client = world.container(0, 1, 10, vec![]).await;
     for last in [11, 12] {
@@ -96,19 +97,19 @@ async fn draining_keeps_flows_and_removal_moves_them() {
         serve_udp(&ns, 53, &format!("{last}")).await;
     }
     let net = &world.hosts[0].net;
-    net.apply(serve(&world, &[11], &[(1, 11), (1, 12)])).await.unwrap();
+    net.apply(table_with_backends(&world, &[11], &[(1, 11), (1, 12)])).await.unwrap();
     let to = (address(1, 5), 80);
     let mut stream = client.run(move || TcpStream::connect(to).unwrap()).await.unwrap();
     echo(&mut stream).unwrap();
-    let socket = udp(&client, (address(1, 5), 53)).await;
+    let socket = connect_udp(&client, (address(1, 5), 53)).await;
     assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
     // The container is still an endpoint but no longer a backend, so it is draining.
-    net.apply(serve(&world, &[12], &[(1, 11), (1, 12)])).await.unwrap();
+    net.apply(table_with_backends(&world, &[12], &[(1, 11), (1, 12)])).await.unwrap();
     assert_eq!(exchange(&socket).unwrap(), "11 10.0.1.10");
     echo(&mut stream).unwrap();
     assert_eq!(request_udp(&client, (address(1, 5), 53)).await.unwrap(), "12 10.0.1.10");
     // The endpoint is removed.
-    net.apply(serve(&world, &[12], &[(1, 12)])).await.unwrap();
+    net.apply(table_with_backends(&world, &[12], &[(1, 12)])).await.unwrap();
     assert_eq!(exchange(&socket).unwrap(), "12 10.0.1.10");
     let reset = echo(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
@@ -116,18 +117,18 @@ async fn draining_keeps_flows_and_removal_moves_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backend_replacement_never_rejects_connections() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.apply(1, &[(0, 10), (1, 11), (1, 12)], |_| {}).await;
     let client = world.container(0, 1, 10, vec![]).await;
     for last in [11, 12] {
         serve_echo(&world.container(1, 1, last, vec![]).await, 80).await;
     }
-    let serve = async |last: u8| {
+    let set_backend = async |last: u8| {
         let mut table = world.table(1, 0, &[(1, last)]);
         table.vips = vec![vip(1, 5, &[last])];
         world.hosts[0].net.apply(table).await.unwrap();
     };
-    serve(11).await;
+    set_backend(11).await;
     let done = Arc::new(AtomicBool::new(false));
     let (to, stop) = ((address(1, 5), 80).into(), done.clone());
     let connecting = client.run(move || {
@@ -143,7 +144,7 @@ async fn backend_replacement_never_rejects_connections() {
     });
     let replacing = async {
         for last in [12, 11].into_iter().cycle().take(100) {
-            serve(last).await;
+            set_backend(last).await;
         }
         done.store(true, Ordering::Relaxed);
     };
@@ -153,7 +154,7 @@ async fn backend_replacement_never_rejects_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn networks_with_same_subnet_are_isolated() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     for (id, vni) in [("red", 5001), ("blue", 5002)] {
         for (host_index, host) in world.hosts.iter().enumerate() {
             let mut table = world.table(1, host_index, &[(0, 10), (1, 20)]);

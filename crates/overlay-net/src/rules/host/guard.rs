@@ -16,7 +16,7 @@ use crate::uplink;
 /// Set of the other nodes' data-path addresses.
 const NODES: &str = "nodes";
 /// Set of the VNIs of this node's unencrypted networks.
-const PLAIN: &str = "unencrypted-networks";
+const UNENCRYPTED_VNIS: &str = "unencrypted-networks";
 
 /// Runs before conntrack and after defragmentation, which conntrack registers at priority -400.
 const PREROUTING: Hook =
@@ -34,22 +34,22 @@ pub(crate) struct DataPath {
     /// The other nodes' data-path addresses.
     pub nodes: BTreeSet<Ipv4Addr>,
     /// UDP port for unencrypted networks.
-    pub plain_port: u16,
+    pub unencrypted_port: u16,
     /// UDP port for encrypted networks.
     pub encrypted_port: u16,
     /// VNIs of this node's unencrypted networks.
-    pub plain: BTreeSet<u32>,
+    pub unencrypted_vnis: BTreeSet<u32>,
 }
 
 /// Adds the filter chains. If `path` is `None`, the other nodes are not available yet and there is no overlay network to
 /// protect.
-pub(super) fn guard(batch: &mut Batch, path: Option<&DataPath>) {
+pub(super) fn add_filter_chains(batch: &mut Batch, path: Option<&DataPath>) {
     batch.chain("guard", Some(PREROUTING));
     let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in(uplink::LOOPBACK);
     batch.rule("guard", &loopback.drop());
     if let Some(path) = path {
-        path.sets(batch);
-        path.rules(batch);
+        path.add_sets(batch);
+        path.add_rules(batch);
     }
     batch.chain("forward", Some(FORWARD));
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
@@ -60,26 +60,29 @@ pub(super) fn guard(batch: &mut Batch, path: Option<&DataPath>) {
 }
 
 impl DataPath {
-    fn sets(&self, batch: &mut Batch) {
+    fn add_sets(&self, batch: &mut Batch) {
         batch.set(NODES, IPV4_ADDR, None);
-        batch.set(PLAIN, VNI, None);
+        batch.set(UNENCRYPTED_VNIS, VNI, None);
         let node = |address: &Ipv4Addr| -> Element { (address.octets().to_vec(), Data::None) };
         batch.add_elements(NODES, &self.nodes.iter().map(node).collect::<Vec<_>>());
         let network = |vni: &u32| -> Element { ((vni << 8).to_be_bytes().to_vec(), Data::None) };
-        batch.add_elements(PLAIN, &self.plain.iter().map(network).collect::<Vec<_>>());
+        batch.add_elements(
+            UNENCRYPTED_VNIS,
+            &self.unencrypted_vnis.iter().map(network).collect::<Vec<_>>(),
+        );
     }
 
-    fn rules(&self, batch: &mut Batch) {
+    fn add_rules(&self, batch: &mut Batch) {
         // Match only this node's VNIs, because other applications may share the VXLAN port.
-        let incoming = || Rule::new().udp_dport(self.plain_port).daddr_is_not_unicast();
-        let local_vni = || incoming().load_vni().in_set(PLAIN);
+        let incoming = || Rule::new().udp_dport(self.unencrypted_port).daddr_is_not_unicast();
+        let local_vni = || incoming().load_vni().in_set(UNENCRYPTED_VNIS);
         batch.rule("guard", &local_vni().load_saddr().not_in_set(NODES).drop());
         // Reverse path check: a frame with a node's address must arrive on the link that routes to that node.
         batch.rule("guard", &local_vni().saddr_has_no_reverse_path().drop());
         // Container traffic is masqueraded to its node's address, so accept frames only on the data-path address.
         batch.rule("guard", &local_vni().daddr_is_not(self.address).drop());
         // Frames that this host would forward to a node originate from containers or virtual machines.
-        let forwarded = Rule::new().udp_dport(self.plain_port).load_daddr().in_set(NODES);
+        let forwarded = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES);
         batch.rule("guard", &forwarded.load_saddr().not_in_set(NODES).drop());
         // Encrypted networks authenticate their senders, but containers have no reason to reach that port.
         let from_container =
@@ -88,7 +91,7 @@ impl DataPath {
         batch.rule("guard", &from_container().load_daddr().in_set(NODES).drop());
         // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket is spoofed.
         batch.chain("output-guard", Some(OUTPUT));
-        let spoofed = Rule::new().udp_dport(self.plain_port).load_daddr().in_set(NODES);
+        let spoofed = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES);
         batch.rule("output-guard", &spoofed.sent_by_process().drop());
     }
 }

@@ -37,13 +37,13 @@ const UNMARK: Hook = Hook {
     priority: libc::NF_IP_PRI_CONNTRACK_HELPER,
 };
 
-pub(super) fn sets(batch: &mut Batch) {
+pub(super) fn add_sets(batch: &mut Batch) {
     batch.set(ZONES, ETHER_ADDR, Some(CT_ZONE));
     batch.set(INTERNAL, IPV4_ADDR, None);
 }
 
 /// Adds the ingress chains. `trunk` is the link to the other nodes.
-pub(super) fn rules(batch: &mut Batch, trunk: &str) {
+pub(super) fn add_rules(batch: &mut Batch, trunk: &str) {
     batch.chain("zone", Some(ZONE));
     batch.rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
     batch.rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES));
@@ -64,7 +64,7 @@ pub(super) fn rules(batch: &mut Batch, trunk: &str) {
 }
 
 pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {
-    if new.base.ingress.is_none() {
+    if new.base.ingress_link.is_none() {
         return;
     }
     let zone = |mac: &Mac, zone: &u16| -> Element {

@@ -13,7 +13,7 @@ use crate::netfilter::batch::{Batch, Data, DataType, Element, Hook, IPV6_ADDR, V
 use crate::netfilter::rule::Rule;
 use crate::table::{Ipv6Subnet, Policy};
 
-const ADDRESS_ADDRESS: DataType = IPV6_ADDR.concat(IPV6_ADDR);
+const ADDRESS_PAIR: DataType = IPV6_ADDR.concat(IPV6_ADDR);
 
 /// Runs before conntrack.
 const GUARD: Hook =
@@ -26,7 +26,7 @@ pub(super) fn replace(batch: &mut Batch, new: &NetworkRules) {
     batch.ipv6(|batch| {
         batch.reset_table();
         batch.set(VIPS, IPV6_ADDR, Some(VERDICT));
-        batch.set(HAIRPIN, ADDRESS_ADDRESS, None);
+        batch.set(HAIRPIN, ADDRESS_PAIR, None);
         clamp_mss(batch);
         batch.chain("guard", Some(GUARD));
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
@@ -71,7 +71,7 @@ fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &Delta<'_>) {
             Some(_) => batch.flush_chain(&chain),
             None => batch.chain(&chain, None),
         }
-        rules(backends, subnet, batch, &chain);
+        add_rules(backends, subnet, batch, &chain);
     }
     batch.add_elements(VIPS, &added.iter().map(element).collect::<Vec<_>>());
     delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
@@ -87,7 +87,7 @@ fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
 }
 
 /// IPv6 equivalent of [`Backends::rules`].
-fn rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str) {
+fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str) {
     let addresses = &backends.addresses;
     if addresses.is_empty() {
         batch.rule(chain, &Rule::new().tcp().reject6_with_tcp_reset());
@@ -108,6 +108,6 @@ fn rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str
         Policy::Random => Rule::new().select_random(addresses.len()),
         Policy::SourceHash => Rule::new().select_by_saddr6(addresses.len()),
     };
-    batch.rule(chain, &selected.dnat6_to_selected(map));
+    batch.rule(chain, &selected.dnat6_to_indexed(map));
     batch.rule(chain, &Rule::new().drop());
 }

@@ -42,8 +42,8 @@ async fn archive_round_trips_and_is_encrypted() {
     let view = populated_view(3, CHUNK_BYTES).await;
     let file = archive_bytes(&view);
     assert!(!file.windows(13).any(|w| w == b"correct horse"));
-    let (read, tables) = read_archive(&*file, &KEY).unwrap();
-    assert_eq!(read, ArchiveMeta { index: view.version(), ..test_meta() });
+    let (meta, tables) = read_archive(&*file, &KEY).unwrap();
+    assert_eq!(meta, ArchiveMeta { index: view.version(), ..test_meta() });
     assert!(tables.all::<Secret>().eq(view.all::<Secret>()));
     assert_eq!(tables.version(), view.version());
 }

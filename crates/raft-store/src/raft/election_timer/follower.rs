@@ -59,10 +59,10 @@ impl FollowerTimer {
     }
 
     /// Advances the timer and returns whether to start an election. `jitter` generates the jitter for the next timeout.
-    pub(super) fn is_expired(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
+    pub(super) fn advance(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
         self.elapsed += self.active_time(now);
         self.last_tick = now;
-        let is_expired = self.elapsed >= self.limit();
+        let is_expired = self.elapsed >= self.current_timeout();
         if is_expired {
             self.clear_leader(now);
             (self.attempts, self.jitter) = (self.attempts.saturating_add(1), jitter());
@@ -72,7 +72,7 @@ impl FollowerTimer {
 
     /// Returns the delay until the next tick.
     pub(super) fn next_tick(&self) -> Duration {
-        self.limit().saturating_sub(self.elapsed).min(self.timeouts.heartbeat)
+        self.current_timeout().saturating_sub(self.elapsed).min(self.timeouts.heartbeat)
     }
 
     /// Returns whether the leader is considered alive, in which case other candidates are rejected.
@@ -85,7 +85,7 @@ impl FollowerTimer {
         self.election_timeout
     }
 
-    fn limit(&self) -> Duration {
+    fn current_timeout(&self) -> Duration {
         if self.has_leader {
             self.timeouts.with_jitter(self.election_timeout, self.jitter)
         } else {
@@ -122,7 +122,7 @@ mod tests {
         let mut now = last_contact;
         loop {
             now += follower.next_tick() + wakeup_delay;
-            if follower.is_expired(now, || 0.5) {
+            if follower.advance(now, || 0.5) {
                 return now - last_contact;
             }
         }
@@ -152,7 +152,7 @@ mod tests {
         let now = Instant::now();
         let mut follower = new_follower(now);
         let resumed_at = now + Duration::from_secs(60);
-        assert!(!follower.is_expired(resumed_at, || 0.5));
+        assert!(!follower.advance(resumed_at, || 0.5));
         assert!(
             follower.has_live_leader(resumed_at),
             "should not vote for another suspended member"

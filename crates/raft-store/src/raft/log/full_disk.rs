@@ -15,8 +15,8 @@ impl Log {
     /// writable bytes. In that case, space must remain for votes and the purge marker.
     pub(crate) fn has_capacity(&self, writable: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
-        let shared = writable.filter(|_| backend.preallocation_failed()).unwrap_or(0);
-        let entries_fit = || fits(self.bytes_after(None), backend.allocated_bytes(), shared);
+        let shared_bytes = writable.filter(|_| backend.preallocation_failed()).unwrap_or(0);
+        let entries_fit = || fits(self.bytes_after(None), backend.allocated_bytes(), shared_bytes);
         !backend.is_waiting() && (writable.is_none() || entries_fit())
     }
 
@@ -36,9 +36,9 @@ impl Log {
 }
 
 /// Returns whether a log with `entry_bytes` of entries can grow within its allocated and shared space.
-fn fits(entry_bytes: u64, allocated: u64, shared: u64) -> bool {
+fn fits(entry_bytes: u64, allocated: u64, shared_bytes: u64) -> bool {
     entry_bytes.saturating_mul(SPACE_AMPLIFICATION).saturating_add(HEADROOM_BYTES)
-        <= allocated.saturating_add(shared)
+        <= allocated.saturating_add(shared_bytes)
 }
 
 #[cfg(test)]

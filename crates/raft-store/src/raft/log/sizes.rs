@@ -46,7 +46,7 @@ impl EntrySizes {
         let mut remaining = bytes;
         for (offset, size) in self.sizes.iter().enumerate().rev() {
             match remaining.checked_sub(*size as u64) {
-                Some(rest) => remaining = rest,
+                Some(new_remaining) => remaining = new_remaining,
                 None => return Some(self.first + offset as u64),
             }
         }

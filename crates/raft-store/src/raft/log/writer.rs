@@ -48,7 +48,7 @@ pub(super) struct Writer {
     shared: Weak<Shared>,
     backend: Arc<dyn LogBackend>,
     // First write error. The disk state is unknown after a failure, so all later writes fail too.
-    failed: Option<(io::ErrorKind, String)>,
+    failure: Option<(io::ErrorKind, String)>,
 }
 
 impl Drop for Writer {
@@ -65,7 +65,7 @@ impl Drop for Writer {
 struct Batch {
     writes: Vec<Write>,
     waiters: Vec<Waiter>,
-    last: Option<u64>,
+    last_index: Option<u64>,
     /// Action that closes the batch and runs after it is written.
     next_action: Option<NextAction>,
     /// Error that prevented the batch from being fully encrypted.
@@ -96,7 +96,7 @@ impl Writer {
         backend: Arc<dyn LogBackend>,
         queue: UnboundedReceiver<Job>,
     ) -> io::Result<()> {
-        let writer = Self { shared, backend, failed: None };
+        let writer = Self { shared, backend, failure: None };
         match platform {
             Platform::Host => {
                 let thread = std::thread::Builder::new().name("raft-log".into());
@@ -139,9 +139,9 @@ impl Writer {
             disk.yield_now().await;
             let mut batch = self.collect_batch(first, &mut queue);
             let allocated = disk.wait_for_space(batch.bytes()).await;
-            let written = allocated.and_then(|()| self.write(&mut batch));
+            let write_result = allocated.and_then(|()| self.write(&mut batch));
             let persisted = disk.persist().await;
-            match self.finish(batch, &written.and(persisted)) {
+            match self.finish(batch, &write_result.and(persisted)) {
                 None => {}
                 Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
                 Some(NextAction::Stop(done)) => {
@@ -181,7 +181,7 @@ impl Writer {
                     let plaintext = EntryRecord::from(entry).encode_to_vec();
                     let record = shared.sealer.seal(&entry_context(index), &plaintext)?;
                     batch.writes.push(Write::Put { index, record });
-                    batch.last = Some(index);
+                    batch.last_index = Some(index);
                 }
             }
             Job::Change(changes, done) => {
@@ -196,7 +196,7 @@ impl Writer {
     }
 
     fn write(&self, batch: &mut Batch) -> io::Result<()> {
-        if let Some((kind, message)) = &self.failed {
+        if let Some((kind, message)) = &self.failure {
             return Err(io::Error::new(*kind, message.clone()));
         }
         if let Some(error) = batch.seal_error.take() {
@@ -213,7 +213,7 @@ impl Writer {
     /// Notifies all waiters and returns the next action.
     fn finish(&mut self, batch: Batch, result: &io::Result<()>) -> Option<NextAction> {
         match result {
-            Ok(()) => self.mark_durable(batch.last),
+            Ok(()) => self.mark_durable(batch.last_index),
             Err(error) => self.fail(error),
         }
         for waiter in batch.waiters {
@@ -245,21 +245,21 @@ impl Writer {
     }
 
     fn reseal(&mut self, from: u64) -> io::Result<Option<u64>> {
-        if let Some((kind, message)) = &self.failed {
+        if let Some((kind, message)) = &self.failure {
             return Err(io::Error::new(*kind, message.clone()));
         }
         let Some(shared) = self.shared.upgrade() else { return Err(super::closed_error()) };
         let (writes, next) = super::reseal_batch(&*self.backend, &shared.sealer, from)?;
-        let written = if writes.is_empty() { Ok(()) } else { self.backend.commit(writes) };
-        written.inspect_err(|error| self.fail(error))?;
+        let result = if writes.is_empty() { Ok(()) } else { self.backend.commit(writes) };
+        result.inspect_err(|error| self.fail(error))?;
         Ok(next)
     }
 
     fn fail(&mut self, error: &io::Error) {
-        if self.failed.is_some() {
+        if self.failure.is_some() {
             return;
         }
-        self.failed = Some((error.kind(), error.to_string()));
+        self.failure = Some((error.kind(), error.to_string()));
         if let Some(shared) = self.shared.upgrade()
             && !shared.closing.load(Ordering::Acquire)
         {

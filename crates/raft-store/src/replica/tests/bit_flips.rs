@@ -39,8 +39,8 @@ impl FlippedFile {
     }
 
     fn page(&self, overlay: &BTreeMap<usize, Vec<u8>>, page: usize) -> Vec<u8> {
-        if let Some(written) = overlay.get(&page) {
-            return written.clone();
+        if let Some(content) = overlay.get(&page) {
+            return content.clone();
         }
         let start = (page * PAGE_SIZE).min(self.original.len());
         let mut content =
@@ -164,7 +164,7 @@ fn check_flips(positions: &[usize], original: &Arc<Vec<u8>>, expected: &Content)
         let disk = FlippedFile::new(original, Some((position, (position % 8) as u8)));
         match catch_unwind(AssertUnwindSafe(|| read_log(disk, &sealer))) {
             Err(_) | Ok(Err(_)) => outcomes.detected += 1,
-            Ok(Ok(read)) if read == *expected => outcomes.harmless += 1,
+            Ok(Ok(actual)) if actual == *expected => outcomes.harmless += 1,
             Ok(Ok(_)) => outcomes.undetected.push(position),
         }
     }
@@ -221,6 +221,6 @@ fn snapshot_bit_flips_and_truncation_are_detected() {
     std::fs::write(&path, &original).unwrap();
     // A partially written temporary file is ignored.
     std::fs::write(dir.path().join("snapshot.part"), &original[..original.len() / 2]).unwrap();
-    assert_eq!(file.read().unwrap().unwrap().1.request("r1"), Some(3));
+    assert_eq!(file.read().unwrap().unwrap().1.request_version("r1"), Some(3));
     println!("snapshot of {} bytes: all flips and truncations detected", original.len());
 }

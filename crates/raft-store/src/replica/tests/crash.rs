@@ -16,7 +16,7 @@ const WRITERS: usize = 6;
 /// Default number of crash cycles. `cargo xtask crash` runs more.
 const CYCLES: u64 = 100;
 /// Number of stores tested in parallel, because a cycle mostly waits.
-const LANES: u64 = 4;
+const WORKERS: u64 = 4;
 /// Kill delays in milliseconds. Early kills hit startup and recovery; late kills follow the first write.
 const EARLY_MS: std::ops::Range<u64> = 0..160;
 const LATE_MS: std::ops::Range<u64> = 0..40;
@@ -191,7 +191,7 @@ impl AckTracker {
 }
 
 /// Crashes one store `cycles` times and verifies the final state. Returns the number of acknowledged writes.
-fn run_lane(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
+fn run_worker(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut tracker = AckTracker::default();
     for _ in 0..cycles {
@@ -213,31 +213,31 @@ fn run_lane(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     tracker.writes
 }
 
-fn crash_all(backend: Backend) {
+fn run_crash_test(backend: Backend) {
     let (cycles, mut rng) = crash_params(CYCLES);
-    let cycles_per_lane = cycles.div_ceil(LANES);
+    let cycles_per_worker = cycles.div_ceil(WORKERS);
     let start_time = Instant::now();
     let writes: u64 = std::thread::scope(|scope| {
         let start = |_| {
             let rng = StdRng::from_rng(&mut rng);
-            scope.spawn(move || run_lane(cycles_per_lane, rng, backend))
+            scope.spawn(move || run_worker(cycles_per_worker, rng, backend))
         };
-        let lanes: Vec<_> = (0..LANES).map(start).collect();
-        lanes.into_iter().map(|run_lane| run_lane.join().unwrap()).sum()
+        let workers: Vec<_> = (0..WORKERS).map(start).collect();
+        workers.into_iter().map(|worker| worker.join().unwrap()).sum()
     });
-    let killed = cycles_per_lane * LANES;
-    assert!(writes > killed, "only {writes} writes");
+    let kill_count = cycles_per_worker * WORKERS;
+    assert!(writes > kill_count, "only {writes} writes");
     let seconds = start_time.elapsed().as_secs();
-    println!("killed {killed} times in {seconds} s, {writes} acknowledged writes, none lost");
+    println!("killed {kill_count} times in {seconds} s, {writes} acknowledged writes, none lost");
 }
 
 #[test]
 fn acknowledged_writes_survive_sigkill() {
-    crash_all(Backend::Redb);
+    run_crash_test(Backend::Redb);
 }
 
 #[cfg(feature = "sled")]
 #[test]
 fn acknowledged_writes_over_sled_survive_sigkill() {
-    crash_all(Backend::Sled);
+    run_crash_test(Backend::Sled);
 }

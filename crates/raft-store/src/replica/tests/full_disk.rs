@@ -79,8 +79,8 @@ fn delayed_snapshot_does_not_replace_newer_snapshot() {
         let leader = openraft::vote::leader_id_std::CommittedLeaderId::new(1);
         SnapshotMeta { last_log_id: Some(LogId::new(leader, index)), ..SnapshotMeta::default() }
     };
-    for (written, newest) in [(5, 5), (9, 9), (7, 9)] {
-        file.write(&meta_at(written), &State::default()).unwrap();
+    for (index, newest) in [(5, 5), (9, 9), (7, 9)] {
+        file.write(&meta_at(index), &State::default()).unwrap();
         assert_eq!(file.read().unwrap().unwrap().0.last_log_id, meta_at(newest).last_log_id);
     }
 }
@@ -133,10 +133,10 @@ async fn full_disk_rejects_entries_without_data_loss() {
     for n in 0..20 {
         write_secret(&group[0], &format!("small{n}")).await.unwrap();
     }
-    let (written, error) = write_until_rejected(&group[0], 200).await;
+    let (write_count, error) = write_until_rejected(&group[0], 200).await;
     assert!(
-        written > 5 && matches!(error, Some(StoreError::InsufficientSpace(_))),
-        "{written} {error:?}"
+        write_count > 5 && matches!(error, Some(StoreError::InsufficientSpace(_))),
+        "{write_count} {error:?}"
     );
     assert!(group[0].fatal().borrow().is_none());
 
@@ -147,7 +147,7 @@ async fn full_disk_rejects_entries_without_data_loss() {
     })
     .await;
     assert!(
-        (0..written).all(|n| has_secret(&reopened, &format!("s{n}")))
+        (0..write_count).all(|n| has_secret(&reopened, &format!("s{n}")))
             && has_secret(&reopened, "small19")
     );
     disk.clear();

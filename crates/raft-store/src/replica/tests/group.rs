@@ -29,10 +29,10 @@ async fn acknowledged_writes_survive_leader_failure() {
     assert_eq!(error, StoreError::NotLeader { leader: Some(member(1)) });
 
     cluster.stop(&group[0]).await;
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     let next = wait_for_leader(&group[1..]).await;
     write_secret(&next, "after").await.unwrap();
-    assert!(killed.elapsed() < Duration::from_secs(3), "{:?}", killed.elapsed());
+    assert!(killed_at.elapsed() < Duration::from_secs(3), "{:?}", killed_at.elapsed());
     assert!((0..50).all(|n| has_secret(&next, &format!("s{n}"))));
 
     let old_leader = cluster.open(1).await;
@@ -109,8 +109,8 @@ async fn completes_abandoned_joint_consensus() {
     let nodes = BTreeMap::from([(2, (&member(2)).into())]);
     consensus.change_membership(openraft::ChangeMembers::AddNodes(nodes), true).await.unwrap();
     cluster.partition(2);
-    let vote = openraft::ChangeMembers::AddVoterIds([2].into());
-    let abandoned = consensus.change_membership(vote, true);
+    let add_voter = openraft::ChangeMembers::AddVoterIds([2].into());
+    let abandoned = consensus.change_membership(add_voter, true);
     tokio::time::timeout(Duration::from_millis(200), abandoned).await.unwrap_err();
     assert!(consensus.is_joint_leader(), "group should be in joint consensus");
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
@@ -295,11 +295,11 @@ async fn only_one_conflicting_update_succeeds() {
     let cluster = TestCluster::new();
     let group = cluster.group(3).await;
     write_secret(&group[0], "shared").await.unwrap();
-    let read = group[0].store().view().by_name::<Secret>("shared").unwrap().clone();
+    let original = group[0].store().view().by_name::<Secret>("shared").unwrap().clone();
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let (store, read) = (group[0].store(), read.clone());
-        writers.spawn(async move { store.transact(1, |tx| tx.update(read.clone())).await });
+        let (store, original) = (group[0].store(), original.clone());
+        writers.spawn(async move { store.transact(1, |tx| tx.update(original.clone())).await });
     }
     let mut winners = 0;
     while let Some(result) = writers.join_next().await {
@@ -397,7 +397,7 @@ async fn rejects_impersonated_and_removed_senders() {
         vote: Some(vote),
         last: None,
         transfer: false,
-        pre: true,
+        pre_vote: true,
     };
     let body = prost::Message::encode_to_vec(&call);
     group[1].handle_from("m3", RaftRpc::Vote, &body).await.unwrap();

@@ -42,7 +42,7 @@ impl Model {
         }
     }
 
-    fn after(&self, step: &Step) -> Self {
+    fn with_step(&self, step: &Step) -> Self {
         let mut next = self.clone();
         match step {
             Step::Append(from, records) => next.log.extend((*from..).zip(records.iter().cloned())),
@@ -84,7 +84,7 @@ fn run_until_power_loss(
     assert_eq!(Model::read(&backend), model);
     loop {
         let step = model.random_step(rng);
-        let next = model.after(&step);
+        let next = model.with_step(&step);
         if backend.commit(writes(&step)).is_err() {
             return Some((model, next, acknowledged));
         }

@@ -29,10 +29,10 @@ const PLACED: &str = "";
 
 const ROWS: [Row; 27] = [
     ("idle node", |_| {}, |_| {}, PLACED),
-    ("paused node", |n| set(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
-    ("drained node", |n| set(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
-    ("down node", |n| state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
-    ("unknown node", |n| state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
+    ("paused node", |n| set_availability(n, NodeAvailability::Pause), |_| {}, NOT_AVAILABLE),
+    ("drained node", |n| set_availability(n, NodeAvailability::Drain), |_| {}, NOT_AVAILABLE),
+    ("down node", |n| set_state(n, NodeState::NodeDown), |_| {}, NOT_AVAILABLE),
+    ("unknown node", |n| set_state(n, NodeState::NodeUnknown), |_| {}, NOT_AVAILABLE),
     ("enough memory", |_| {}, |w| w.spec = reserving(100), PLACED),
     ("too little memory", |_| {}, |w| w.spec = reserving(101), NO_RESOURCES),
     ("too few CPUs", |_| {}, |w| reserve(w, Resources { nano_cpus: 3, ..amount() }), NO_RESOURCES),
@@ -42,15 +42,15 @@ const ROWS: [Row; 27] = [
         |w| reserve(w, Resources { generic: ssd(2), ..amount() }),
         NO_RESOURCES,
     ),
-    ("limits without reservations", |_| {}, limit, PLACED),
+    ("limits without reservations", |_| {}, set_limits, PLACED),
     ("missing volume driver", |_| {}, |w| volume(w, "nfs", ""), NO_PLUGIN),
     ("missing log driver", |_| {}, |w| log(w, "syslog"), NO_PLUGIN),
     ("no plugins reported", |n| engine(n).plugins.clear(), |w| log(w, "syslog"), PLACED),
-    ("userns on an old node", |_| {}, private, TOO_OLD),
+    ("userns on an old node", |_| {}, use_private_userns, TOO_OLD),
     (
         "userns on a current node",
         |n| n.description.as_mut().unwrap().feature_level = 1,
-        private,
+        use_private_userns,
         PLACED,
     ),
     ("matching constraint", |_| {}, |w| constrain(w, "node.id==a"), PLACED),
@@ -113,11 +113,11 @@ fn unlabeled_nodes_form_one_branch() {
     assert_eq!(count(&actual), BTreeMap::from([("a", 2), ("b", 1), ("c", 1)]));
 }
 
-fn set(node: &mut Node, availability: NodeAvailability) {
+fn set_availability(node: &mut Node, availability: NodeAvailability) {
     node.spec.get_or_insert_default().set_availability(availability);
 }
 
-fn state(node: &mut Node, state: NodeState) {
+fn set_state(node: &mut Node, state: NodeState) {
     node.status.get_or_insert_default().set_state(state);
 }
 
@@ -138,7 +138,7 @@ fn reserve(input: &mut TaskInput, amount: Resources) {
     input.spec.resources = Some(ResourceRequirements { reservations, ..Default::default() });
 }
 
-fn limit(input: &mut TaskInput) {
+fn set_limits(input: &mut TaskInput) {
     let limits = Some(Resources { memory_bytes: 1 << 40, nano_cpus: 1 << 40, ..amount() });
     input.spec.resources = Some(ResourceRequirements { limits, ..Default::default() });
 }
@@ -152,7 +152,7 @@ fn volume(input: &mut TaskInput, driver: &str, sharing: &str) {
     input.spec.container = Some(container);
 }
 
-fn private(input: &mut TaskInput) {
+fn use_private_userns(input: &mut TaskInput) {
     let userns = Userns::Private.into();
     input.spec.container = Some(ContainerSpec { userns, ..ContainerSpec::default() });
 }

@@ -13,7 +13,7 @@ use crate::preference::label_path;
 /// task count.
 type ServiceParams = (usize, i64, Option<bool>, usize, bool, u64, usize);
 
-const THRESHOLDS: [&str; 2] = ["node.labels.zone", "node.labels.rack"];
+const SPREAD_LABELS: [&str; 2] = ["node.labels.zone", "node.labels.rack"];
 
 fn spec(params: &ServiceParams) -> TaskSpec {
     let (_, memory, ssd, levels, _, max_replicas, _) = *params;
@@ -21,7 +21,7 @@ fn spec(params: &ServiceParams) -> TaskSpec {
     let preference = |spread: &&str| PlacementPreference { spread: (*spread).into() };
     let placement = Placement {
         constraints: ssd.map(constraint).into_iter().collect(),
-        preferences: THRESHOLDS[..levels].iter().map(preference).collect(),
+        preferences: SPREAD_LABELS[..levels].iter().map(preference).collect(),
         max_replicas,
         ..Placement::default()
     };
@@ -30,7 +30,7 @@ fn spec(params: &ServiceParams) -> TaskSpec {
 
 /// Returns the node for the next task of the group.
 fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<String> {
-    let needs = Requirements::new(
+    let requirements = Requirements::new(
         crate::Demand::new(group.service_id, group.spec, group.ports),
         group.spec,
         &group.network_drivers,
@@ -40,7 +40,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
     let mut eligible: Vec<&str> = cluster
         .nodes
         .iter()
-        .filter(|(_, info)| needs.first_failed(info).is_none())
+        .filter(|(_, info)| requirements.first_failed(info).is_none())
         .map(|(id, _)| &**id)
         .collect();
     for depth in 0..preferences.len() {
@@ -54,13 +54,14 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
         let value = path(best)[depth];
         eligible.retain(|id| path(id)[depth] == value);
     }
-    let binpack = cluster.strategy == PlacementStrategy::Binpack && needs.demand.memory_bytes > 0;
+    let binpack =
+        cluster.strategy == PlacementStrategy::Binpack && requirements.demand.memory_bytes > 0;
     // Ties are broken by node ID.
     let rank = |id: &&&str| {
         let info = &cluster.nodes[**id];
         let failures = info.recent_failures(group.service_id, group.spec_version, now);
         let fullness = if binpack { info.resources.utilization() } else { 0 };
-        (failures, -fullness, info.active_for_service(group.service_id), info.active())
+        (failures, -fullness, info.active_for_service(group.service_id), info.active_count())
     };
     eligible.iter().min_by_key(rank).map(|id| (*id).to_owned())
 }
@@ -111,7 +112,7 @@ fn any_service() -> impl Strategy<Value = ServiceParams> {
 }
 
 /// Adds existing tasks, each specified as service index, node index and whether it failed.
-fn history(cluster: &mut ClusterView, tasks: &[(usize, usize, bool)]) {
+fn add_existing_tasks(cluster: &mut ClusterView, tasks: &[(usize, usize, bool)]) {
     for (number, (service, node, failed)) in tasks.iter().enumerate() {
         let state = if *failed { TaskState::Failed } else { TaskState::Running };
         let (service, node) = (format!("s{service}"), format!("n{node:02}"));
@@ -128,12 +129,12 @@ proptest! {
         services in prop::collection::vec(any_service(), 1..6),
         binpack in any::<bool>(),
     ) {
-        let mut fast =
+        let mut optimized =
             cluster(nodes.into_iter().enumerate().map(|(number, n)| build_node(number, n)));
-        fast.strategy =
+        optimized.strategy =
             if binpack { PlacementStrategy::Binpack } else { PlacementStrategy::Spread };
-        history(&mut fast, &old);
-        let mut plain = fast.clone();
+        add_existing_tasks(&mut optimized, &old);
+        let mut naive = optimized.clone();
         let mode = PublishMode::Host.into();
         let port = PortConfig { published: 80, mode, ..PortConfig::default() };
         let specs: Vec<TaskSpec> = services.iter().map(spec).collect();
@@ -158,19 +159,19 @@ proptest! {
             .collect();
         // Use two calls so that the second reuses the cached rankings.
         let (first, second) = groups.split_at(groups.len() / 2);
-        let mut actual = schedule(&mut fast, first, SECOND);
-        actual.extend(schedule(&mut fast, second, SECOND));
+        let mut actual = schedule(&mut optimized, first, SECOND);
+        actual.extend(schedule(&mut optimized, second, SECOND));
         let node = |decision: Decision| match decision.outcome {
             Outcome::Node(id) => (decision.task_id, Some(id)),
             _ => (decision.task_id, None),
         };
         let mut actual: Vec<_> = actual.into_iter().map(node).collect();
         let ids = groups.iter().flat_map(|group| &group.tasks).map(|task| task.task_id.to_owned());
-        let mut expected: Vec<_> = ids.zip(schedule_naive(&mut plain, &groups, SECOND)).collect();
+        let mut expected: Vec<_> = ids.zip(schedule_naive(&mut naive, &groups, SECOND)).collect();
         // Unschedulable tasks are reported last, so ignore the order.
         actual.sort();
         expected.sort();
         prop_assert_eq!(actual, expected);
-        prop_assert_eq!(fast, plain);
+        prop_assert_eq!(optimized, naive);
     }
 }

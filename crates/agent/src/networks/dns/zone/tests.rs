@@ -192,13 +192,13 @@ proptest! {
             (network.subnet6, network.gateway6) = ("fd00:1::/64".into(), "fd00:1::1".into());
         }
         let network = Arc::new(network);
-        let (mut names, mut zone) = NetworkRecords::new(&set, &network, "node-1");
+        let (mut records, mut zone) = NetworkRecords::new(&set, &network, "node-1");
         for (id, endpoint) in changes {
             match endpoint {
                 Some(endpoint) => drop(set.endpoints.insert(id.to_string(), endpoint.into())),
                 None => drop(set.endpoints.remove(&id.to_string())),
             }
-            match names.update(&set, &network, "node-1") {
+            match records.update(&set, &network, "node-1") {
                 ZoneUpdate::Change(change) => zone.apply(change),
                 ZoneUpdate::Full(_) => prop_assert!(false,
                     "unchanged network should not produce a full update"),

@@ -5,8 +5,8 @@ use super::*;
 #[tokio::test]
 async fn resumes_interrupted_layer_download() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let name = registry.name("big:1");
-    let pushed = push(&name, "amd64", &noise(3 << 20), false).await;
+    let name = registry.image_name("big:1");
+    let pushed = push(&name, "amd64", &random_bytes(3 << 20), false).await;
     let half = pushed.layer.len() / 2;
     let mut corrupt = pushed.layer[..half].to_vec();
     corrupt[7] ^= 1;
@@ -33,23 +33,24 @@ async fn resumes_interrupted_layer_download() {
 #[tokio::test]
 async fn resumes_after_dropped_connections() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    push(&registry.name("big:1"), "amd64", &noise(4 << 20), false).await;
+    push(&registry.image_name("big:1"), "amd64", &random_bytes(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let name = format!("{}/big:1", listener.local_addr().unwrap());
-    let cuts = Arc::new(AtomicUsize::new(0));
-    let proxy = tokio::spawn(proxy(listener, registry.port, Fault::Disconnect, cuts.clone()));
+    let disconnects = Arc::new(AtomicUsize::new(0));
+    let proxy =
+        tokio::spawn(proxy(listener, registry.port, Fault::Disconnect, disconnects.clone()));
     let (_dir, images) = store().await;
     let image = pull(&images, &name).await;
     proxy.abort();
     image.unwrap();
-    assert!(cuts.load(Ordering::SeqCst) >= 2, "proxy should have dropped connections");
+    assert!(disconnects.load(Ordering::SeqCst) >= 2, "proxy should have dropped connections");
 }
 
 #[tokio::test]
 async fn stalled_registry_does_not_block_other_pulls() {
     let Some(registry) = RegistryProcess::start(false).await else { return };
-    let healthy = registry.name("big:1");
-    push(&healthy, "amd64", &noise(4 << 20), false).await;
+    let healthy = registry.image_name("big:1");
+    push(&healthy, "amd64", &random_bytes(4 << 20), false).await;
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let stalling = format!("{}/big:1", listener.local_addr().unwrap());
     let stalled = Arc::new(AtomicUsize::new(0));
@@ -88,7 +89,7 @@ async fn proxy(
     fault: Fault,
     count: Arc<AtomicUsize>,
 ) {
-    const LENGTH: u64 = 1_200_000;
+    const FAULT_AFTER_BYTES: u64 = 1_200_000;
     while let Ok((client, _)) = listener.accept().await {
         let count = count.clone();
         tokio::spawn(async move {
@@ -98,7 +99,7 @@ async fn proxy(
             let up = tokio::spawn(async move {
                 let _ = tokio::io::copy(&mut from_client, &mut to_server).await;
             });
-            let mut limited = from_server.take(LENGTH);
+            let mut limited = from_server.take(FAULT_AFTER_BYTES);
             let _ = tokio::io::copy(&mut limited, &mut to_client).await;
             count.fetch_add(usize::from(limited.limit() == 0), Ordering::SeqCst);
             if fault == Fault::Stall {

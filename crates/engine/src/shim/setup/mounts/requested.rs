@@ -29,7 +29,7 @@ const GENERATED_FILES: &[(&str, &str)] =
 pub struct Sources<'a> {
     pub secrets: Vec<SecretFile>,
     /// The user namespace for ID-mapped mounts.
-    pub users: Option<&'a UserNamespace>,
+    pub userns: Option<&'a UserNamespace>,
     pub shared: &'a SharedTrees,
 }
 
@@ -104,14 +104,14 @@ pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), S
 
 /// Lists all mounts, parents before children, so that none hides another.
 fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
-    let Sources { secrets, users, shared } = sources;
+    let Sources { secrets, userns, shared } = sources;
     let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
     let generated =
         GENERATED_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
             let path = plan.dir.join(name);
-            let users = users.and_then(|users| users.mapping(&path));
+            let userns = userns.and_then(|userns| userns.mapping(&path));
             let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-            let attributes = Attributes { flags, private: true, user_namespace: users };
+            let attributes = Attributes { flags, private: true, user_namespace: userns };
             let source = Source::Tree { path, recursive: false, attributes };
             let description = format!("the container's {name}");
             Ok(Mount {
@@ -130,7 +130,7 @@ fn mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
         let description = "a secret or config".to_owned();
         Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
     });
-    let planned = plan.mounts.iter().map(|mount| Mount::from_plan(plan, mount, users, shared));
+    let planned = plan.mounts.iter().map(|mount| Mount::from_plan(plan, mount, userns, shared));
     let masks = plan.masked_paths.iter().map(|masked_path| Ok(Mount::mask(masked_path)));
     let all = generated.chain(planned).chain(secrets).chain(masks);
     let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
@@ -143,7 +143,7 @@ impl Mount {
     fn from_plan(
         plan: &Plan,
         mount: &PlanMount,
-        users: Option<&UserNamespace>,
+        userns: Option<&UserNamespace>,
         shared: &SharedTrees,
     ) -> Result<Self, String> {
         let target = mount.target().clone();
@@ -152,7 +152,7 @@ impl Mount {
                 let flags = flags | if *read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
                 let private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
                 let path = source.clone();
-                let users = users.and_then(|users| users.mapping(source));
+                let users = userns.and_then(|users| users.mapping(source));
                 let attributes = Attributes { flags, private, user_namespace: users };
                 let tree = match shared.get(source) {
                     Some(root) => Source::Shared {
@@ -162,7 +162,7 @@ impl Mount {
                     },
                     None => Source::Tree { path, recursive: *recursive, attributes },
                 };
-                (describe(source)?, tree)
+                (describe_source(source)?, tree)
             }
             PlanMount::Tmpfs { size, mode, options: requested, .. } => {
                 let mut options = vec![format!("mode={mode:o}")];
@@ -275,7 +275,7 @@ fn tmpfs_option(plan: &Plan, option: &str) -> String {
 }
 
 /// Describes the source of a bind for messages.
-fn describe(source: &Path) -> Result<String, String> {
+fn describe_source(source: &Path) -> Result<String, String> {
     let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
     match (fs::metadata(source), volume) {
         (Err(_), _) => Err(format!("bind source path does not exist: {}", source.display())),

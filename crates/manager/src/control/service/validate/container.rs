@@ -13,7 +13,7 @@ use super::{check_duration, invalid};
 use crate::error::ApiError;
 
 /// Maximum size in bytes of a hostname template. Managers parse it for every task.
-const MAX_HOSTNAME_TEMPLATE: usize = 4096;
+const MAX_HOSTNAME_TEMPLATE_BYTES: usize = 4096;
 /// Minimum health check interval.
 const MIN_HEALTH_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -238,12 +238,14 @@ fn insert_target(
 
 /// Validates the hostname, `/etc/hosts` entries, DNS settings and sysctls.
 fn check_names(container: &ContainerSpec) -> Result<(), ApiError> {
-    if container.hostname.len() > MAX_HOSTNAME_TEMPLATE {
-        return Err(invalid(format!("the hostname is longer than {MAX_HOSTNAME_TEMPLATE} bytes")));
+    if container.hostname.len() > MAX_HOSTNAME_TEMPLATE_BYTES {
+        return Err(invalid(format!(
+            "the hostname is longer than {MAX_HOSTNAME_TEMPLATE_BYTES} bytes"
+        )));
     }
     if !container.hostname.is_empty() {
-        let outline = template::mask_placeholders(&container.hostname).map_err(invalid)?;
-        name::validate_hostname(&outline).map_err(invalid)?;
+        let masked = template::mask_placeholders(&container.hostname).map_err(invalid)?;
+        name::validate_hostname(&masked).map_err(invalid)?;
     }
     if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
         return Err(ApiError::Invalid(format!(

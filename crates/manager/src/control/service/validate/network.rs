@@ -5,7 +5,7 @@ use swarm_api::{EndpointSpec, NetworkAttachmentConfig, PortConfig};
 use crate::error::ApiError;
 
 /// Networks that cannot be combined with any other network.
-const EXCLUSIVE: [&str; 2] = ["host", "none"];
+const EXCLUSIVE_NETWORKS: [&str; 2] = ["host", "none"];
 
 /// Prefix of the driver options that Docker recognizes. Other options have no effect in Docker either and only produce a
 /// warning.
@@ -24,7 +24,7 @@ pub fn check(
                  attachments"
             )));
         }
-        if !EXCLUSIVE.contains(&name.as_str()) {
+        if !EXCLUSIVE_NETWORKS.contains(&name.as_str()) {
             continue;
         }
         if let Some(other) = networks.iter().find(|other| other.target != *name) {

@@ -19,8 +19,9 @@ fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.task.as_mut().unwrap().container.as_mut().unwrap()
 }
 
-fn ports(spec: &mut ServiceSpec, mode: EndpointMode, ports: Vec<PortConfig>) {
-    spec.endpoint = Some(EndpointSpec { mode: mode.into(), ports, ..EndpointSpec::default() });
+fn set_ports(spec: &mut ServiceSpec, mode: EndpointMode, set_ports: Vec<PortConfig>) {
+    spec.endpoint =
+        Some(EndpointSpec { mode: mode.into(), ports: set_ports, ..EndpointSpec::default() });
 }
 
 fn port(published: u32) -> PortConfig {
@@ -118,9 +119,10 @@ fn rejects_shared_secret_and_config_target() {
 
 #[test]
 fn ingress_ports_require_vip_mode() {
-    let message = validation_error(|s| ports(s, EndpointMode::Dnsrr, vec![port(8080)]));
+    let message = validation_error(|s| set_ports(s, EndpointMode::Dnsrr, vec![port(8080)]));
     assert!(message.contains("can't be used with dnsrr mode"), "{message}");
-    let message = validation_error(|s| ports(s, EndpointMode::Vip, vec![port(8080), port(8080)]));
+    let message =
+        validation_error(|s| set_ports(s, EndpointMode::Vip, vec![port(8080), port(8080)]));
     assert!(message.contains("duplicate published ports provided: 8080"), "{message}");
 }
 
@@ -131,9 +133,11 @@ fn limits_host_addresses_per_port() {
         (1..=count).map(on_address).collect()
     };
     let mut accepted = spec();
-    ports(&mut accepted, EndpointMode::Vip, on_addresses(64));
+    set_ports(&mut accepted, EndpointMode::Vip, on_addresses(64));
     service(accepted).unwrap();
-    assert_rejected("at most 64 host addresses", |s| ports(s, EndpointMode::Vip, on_addresses(65)));
+    assert_rejected("at most 64 host addresses", |s| {
+        set_ports(s, EndpointMode::Vip, on_addresses(65))
+    });
 }
 
 #[test]
@@ -251,7 +255,7 @@ fn host_network_excludes_other_networks_and_ingress() {
     }
     assert_rejected("cannot publish ports in ingress mode", |s| {
         attach(s, &["host"]);
-        ports(s, EndpointMode::Vip, vec![port(8080)]);
+        set_ports(s, EndpointMode::Vip, vec![port(8080)]);
     });
     assert_rejected("driver option com.docker.a=b is not supported", |s| {
         attach(s, &["app"]);
@@ -260,7 +264,7 @@ fn host_network_excludes_other_networks_and_ingress() {
     });
     let mut valid = spec();
     attach(&mut valid, &["host"]);
-    ports(
+    set_ports(
         &mut valid,
         EndpointMode::Vip,
         vec![PortConfig { mode: PublishMode::Host.into(), ..port(8080) }],
@@ -346,9 +350,9 @@ fn rejects_overflowing_durations_and_counts() {
 fn limits_published_port_count() {
     let range = |last: u32| (1..=last).map(port).collect::<Vec<_>>();
     let mut valid = spec();
-    ports(&mut valid, EndpointMode::Vip, range(1000));
+    set_ports(&mut valid, EndpointMode::Vip, range(1000));
     service(valid).unwrap();
-    let error = validation_error(|s| ports(s, EndpointMode::Vip, range(65_535)));
+    let error = validation_error(|s| set_ports(s, EndpointMode::Vip, range(65_535)));
     assert!(error.starts_with("service web: 65535 ports exceed the limit of 1000"), "{error}");
 }
 

@@ -12,7 +12,7 @@ fn with_bind() -> ServiceSpec {
     spec
 }
 
-fn userns_of(service: &Service) -> Userns {
+fn service_userns(service: &Service) -> Userns {
     service.spec.as_ref().unwrap().container().unwrap().userns()
 }
 
@@ -22,7 +22,7 @@ async fn operator_services_use_private_user_namespace() {
     for userns in [Userns::Default, Userns::Auto, Userns::Private, Userns::Host] {
         let mut spec = stack_service(&format!("shop_{}", userns::as_str(userns)), "shop");
         container(&mut spec).set_userns(userns);
-        let stored = create_service(&ci, spec).await.ok().map(|service| userns_of(&service));
+        let stored = create_service(&ci, spec).await.ok().map(|service| service_userns(&service));
         assert_eq!(stored, (userns != Userns::Host).then_some(Userns::Private), "{userns:?}");
     }
     let error = edit(&ci, "shop_auto", |spec| container(spec).user = "70000".into()).await;
@@ -31,10 +31,10 @@ async fn operator_services_use_private_user_namespace() {
     // Scaling does not replace an admin's tasks, but a new image or a rollback does.
     create_service(&root, stack_service("shop_db", "shop")).await.unwrap();
     let scaled = edit(&ci, "shop_db", |spec| spec.mode = replicas(2)).await.unwrap();
-    assert_eq!(userns_of(&scaled), Userns::Default);
+    assert_eq!(service_userns(&scaled), Userns::Default);
     edit(&ci, "shop_db", |spec| container(spec).args = vec!["x".into()]).await.unwrap();
     roll_back(&ci, "shop_db").await.unwrap();
-    assert_eq!(userns_of(root.store.view().resolve("shop_db").unwrap()), Userns::Private);
+    assert_eq!(service_userns(root.store.view().resolve("shop_db").unwrap()), Userns::Private);
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn host_access_service_allows_only_scale_or_restart() {
         (|spec| spec.task.as_mut().unwrap().force_update += 1, true),
         (|spec| drop(labels(spec).insert("dir".into(), "..".into())), false),
         (|spec| container(spec).mounts.clear(), false),
-        (|spec| spec.endpoint = publishing("x", 8080, PublishMode::Ingress).endpoint, false),
+        (|spec| spec.endpoint = spec_with_port("x", 8080, PublishMode::Ingress).endpoint, false),
         (|spec| spec.priority = -1, false),
     ];
     for (index, (change, is_allowed)) in edits.into_iter().enumerate() {
@@ -69,7 +69,7 @@ async fn host_access_applies_until_last_task_stops() {
     let root = with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
-    shared_network(&root).await;
+    create_shared_network(&root).await;
     create_service(&root, with_bind()).await.unwrap();
     converge(&root).await;
     edit(&root, "shop_files", |spec| container(spec).mounts.clear()).await.unwrap();

@@ -56,7 +56,7 @@ async fn new_stack_cannot_adopt_operator_names() {
 #[tokio::test]
 async fn exports_only_owned_and_admin_granted_names() {
     let (root, ci) = contexts(&["shop"]).await;
-    shared_network(&root).await;
+    create_shared_network(&root).await;
     let visible = |service: Service| visible_names(&root.store.view(), &service);
     let aliases = ["web", "db", "bank_db", "Shop_API", "shop_db_pg", "shop_x.example.com"];
     let web = create_service(&ci, on_shared("shop_web", "shop", &aliases)).await.unwrap();
@@ -84,7 +84,7 @@ async fn exports_only_owned_and_admin_granted_names() {
 #[tokio::test]
 async fn exported_names_are_unique_across_stacks() {
     let (root, ci) = contexts(&["shop"]).await;
-    shared_network(&root).await;
+    create_shared_network(&root).await;
     create_service(&root, on_shared("legacy", "", &["shop_cache"])).await.unwrap();
     let error =
         create_service(&ci, on_shared("shop_web", "shop", &["shop_CACHE"])).await.unwrap_err();
@@ -99,14 +99,14 @@ async fn connecting_task_scopes_service_names() {
     let root = with_nodes(&[("n1", 100 << 20)]).await;
     let mut ci = ControlContext::new(root.store.clone(), Managers::Standalone, root.clock.clone());
     ci.client = Some(ApiClient { role: ClientRole::Operator.into(), ..ApiClient::default() });
-    shared_network(&root).await;
+    create_shared_network(&root).await;
     create_service(&root, stack_service("shop_web", "shop")).await.unwrap();
     converge(&root).await;
     let (network, task) = ("shared".to_owned(), "shop_web.1".to_owned());
     let request = ConnectTaskRequest { network, task, aliases: vec!["db".into()] };
     assert!(task::connect::connect(&ci, request).await.unwrap().task.unwrap().dns_scoped);
     let view = root.store.view();
-    let endpoints = crate::dispatch::endpoints_of(&view, view.resolve("shop_web").unwrap());
+    let endpoints = crate::dispatch::service_endpoints(&view, view.resolve("shop_web").unwrap());
     assert!(endpoints[0].dns_scoped && endpoints[0].exported_names == ["shop_web"]);
 }
 

@@ -129,7 +129,7 @@ fn all_objects(view: &View) -> Vec<(String, String, String, u64)> {
 
 async fn run(steps: Vec<Step>) {
     let (root, ci) = contexts(&[OPERATOR_STACK]).await;
-    shared_network(&root).await;
+    create_shared_network(&root).await;
     for step in steps {
         let before = all_objects(&root.store.view());
         apply(&root, &ci, step).await;

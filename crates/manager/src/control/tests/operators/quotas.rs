@@ -5,7 +5,7 @@ use swarm_api::service_spec::Mode;
 
 use super::*;
 
-async fn set(root: &ControlContext, stack: &str, resource: Resource, limit: u64) {
+async fn set_quota(root: &ControlContext, stack: &str, resource: Resource, limit: u64) {
     let quota = Some(StackQuota::from_fn(|other| (other == resource).then_some(limit)));
     stack_quota::set(root, SetStackQuotaRequest { stack: stack.into(), quota }).await.unwrap();
 }
@@ -27,7 +27,7 @@ async fn default_quota_limits_operators_but_not_admins() {
     // Reducing usage is allowed even if the stack remains above its quota.
     edit(&ci, "shop_web", |spec| spec.mode = replicas(1500)).await.unwrap();
     assert_exceeds(roll_back(&ci, "shop_web").await, "replicas");
-    set(&root, "shop", Resource::Replicas, UNLIMITED).await;
+    set_quota(&root, "shop", Resource::Replicas, UNLIMITED).await;
     roll_back(&ci, "shop_web").await.unwrap();
     stack_quota::remove(&root, RemoveStackQuotaRequest { stack: "shop".into() }).await.unwrap();
     let listed = stack_quota::list(&ci, ListStackQuotasRequest {}).await.unwrap().quotas;
@@ -38,7 +38,7 @@ async fn default_quota_limits_operators_but_not_admins() {
 #[tokio::test]
 async fn every_mode_counts_its_largest_number_of_tasks() {
     let (root, ci) = contexts(&["shop"]).await;
-    set(&root, "shop", Resource::Replicas, 3).await;
+    set_quota(&root, "shop", Resource::Replicas, 3).await;
     for id in ["n1", "n2", "n3"] {
         root.write(|tx| Ok(tx.create(Node { id: id.into(), ..Node::default() })?)).await.unwrap();
     }
@@ -60,7 +60,7 @@ async fn every_mode_counts_its_largest_number_of_tasks() {
 #[tokio::test]
 async fn pending_automatic_rollback_counts_toward_quota() {
     let (root, ci) = contexts(&["shop"]).await;
-    set(&root, "shop", Resource::Replicas, 3).await;
+    set_quota(&root, "shop", Resource::Replicas, 3).await;
     create_service(&ci, scaled("shop_web", "shop", 3)).await.unwrap();
     let failing = |spec: &mut ServiceSpec| {
         spec.mode = replicas(1);
@@ -74,8 +74,8 @@ async fn pending_automatic_rollback_counts_toward_quota() {
 #[tokio::test]
 async fn resource_quota_requires_and_sums_limits() {
     let (root, ci) = contexts(&["shop"]).await;
-    set(&root, "", Resource::Memory, 1 << 30).await;
-    set(&root, "shop", Resource::Cpu, 2_000_000_000).await;
+    set_quota(&root, "", Resource::Memory, 1 << 30).await;
+    set_quota(&root, "shop", Resource::Cpu, 2_000_000_000).await;
     let limited = |nano_cpus, memory_bytes| {
         let mut spec = scaled("shop_web", "shop", 2);
         let limits = Some(Resources { nano_cpus, memory_bytes, ..Resources::default() });
@@ -95,7 +95,7 @@ async fn objects_and_their_copies_in_tasks_are_limited() {
     let mut large = scaled("shop_web", "shop", 400);
     labels(&mut large).insert("large".into(), "x".repeat(500 << 10));
     assert_exceeds(create_service(&ci, large).await, "size");
-    set(&root, "shop", Resource::Objects, 1).await;
+    set_quota(&root, "shop", Resource::Objects, 1).await;
     create_stack_secret(&ci, "shop_one", "shop").await.unwrap();
     assert_exceeds(create_stack_secret(&ci, "shop_two", "shop").await, "objects 2, limit 1");
 }
@@ -103,11 +103,11 @@ async fn objects_and_their_copies_in_tasks_are_limited() {
 #[tokio::test]
 async fn unassigned_stacks_share_one_quota() {
     let (root, ci) = contexts(&[]).await;
-    set(&root, "", Resource::Replicas, 3).await;
+    set_quota(&root, "", Resource::Replicas, 3).await;
     create_service(&ci, scaled("one_web", "one", 2)).await.unwrap();
     assert_exceeds(create_service(&ci, scaled("two_web", "two", 2)).await, "replicas");
     assert_exceeds(create_service(&ci, scaled("web", "", 2)).await, "replicas");
-    set(&root, "two", Resource::Objects, 10).await;
+    set_quota(&root, "two", Resource::Objects, 10).await;
     create_service(&ci, scaled("two_web", "two", 2)).await.unwrap();
 }
 
@@ -135,7 +135,7 @@ fn limit_memory(spec: &mut ServiceSpec, mebibytes: i64) {
 #[tokio::test]
 async fn outdated_tasks_count_toward_quota() {
     let (root, ci) = contexts(&["shop"]).await;
-    set(&root, "shop", Resource::Memory, 100 << 20).await;
+    set_quota(&root, "shop", Resource::Memory, 100 << 20).await;
     let (mut web, mut api) = (scaled("shop_web", "shop", 1), scaled("shop_api", "shop", 1));
     limit_memory(&mut web, 90);
     limit_memory(&mut api, 90);
@@ -150,7 +150,7 @@ async fn outdated_tasks_count_toward_quota() {
 #[tokio::test]
 async fn long_grace_period_tasks_count_until_exit() {
     let (root, ci) = contexts(&["shop"]).await;
-    set(&root, "shop", Resource::Replicas, 1).await;
+    set_quota(&root, "shop", Resource::Replicas, 1).await;
     root.write(|tx| Ok(tx.create(Node { id: "n1".into(), ..Node::default() })?)).await.unwrap();
     let mut web = scaled("shop_web", "shop", 1);
     container(&mut web).stop_grace_period = Some(time::to_proto(Duration::from_secs(86_400)));

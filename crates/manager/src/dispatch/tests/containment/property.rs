@@ -31,16 +31,16 @@ enum Message {
 fn description() -> impl Strategy<Value = NodeDescription> {
     let addresses = (select(ADDRESSES), select(ADDRESSES), select(ADDRESSES));
     (select(NAMES), addresses, vec(select(PORTS), 1..3), any::<u32>(), 0..2u32).prop_map(
-        |(hostname, (data_path, listen, key_of), ports, number, feature_level)| NodeDescription {
+        |(hostname, (data_path, listen, key_addr), ports, number, feature_level)| NodeDescription {
             listen_addr: format!("{listen}:{}", ports[0]),
-            tunnel_keys: honest("", key_of).tunnel_keys,
+            tunnel_keys: honest_description("", key_addr).tunnel_keys,
             client_ports: ports.clone(),
             host_ports: ports,
             host_routes: vec!["10.0.0.0/9".into()],
             data_path_mtu: number,
             resources: Some(Resources { nano_cpus: number.into(), ..Resources::default() }),
             feature_level,
-            ..honest(hostname, data_path)
+            ..honest_description(hostname, data_path)
         },
     )
 }
@@ -88,11 +88,14 @@ impl Fixture {
                 // After a rejection, the attacker needs a valid session to continue.
                 self.agents[0] = match self.register(ATTACKER, description).await {
                     Ok(agent) => agent,
-                    Err(_) => self.register(ATTACKER, honest("w2", "192.0.2.3")).await.unwrap(),
+                    Err(_) => self
+                        .register(ATTACKER, honest_description("w2", "192.0.2.3"))
+                        .await
+                        .unwrap(),
                 };
             }
             Message::Heartbeat(description, node) => {
-                let task_id = self.task_of(NODES[node].0);
+                let task_id = self.first_task_id(NODES[node].0);
                 let heartbeat = HeartbeatRequest {
                     session_id,
                     tunnel_keys: description.tunnel_keys.clone(),
@@ -104,8 +107,9 @@ impl Fixture {
                 let _ = dispatcher.heartbeat(request_from(ATTACKER, heartbeat)).await;
             }
             Message::Status(task, container, state) => {
-                let [task, container] = [task, container].map(|node| self.task_of(NODES[node].0));
-                let mut update = running_as(&task, container_id(&container));
+                let [task, container] =
+                    [task, container].map(|node| self.first_task_id(NODES[node].0));
+                let mut update = running_update(&task, container_id(&container));
                 update.status.as_mut().unwrap().set_state(state);
                 self.term.send_updates(&self.agents[0], vec![update]).await.unwrap();
             }
@@ -120,7 +124,7 @@ impl Fixture {
 
     fn protected_state(&self) -> ProtectedState {
         let (view, ids) = (self.world.store.view(), [MANAGER, VICTIM]);
-        let tasks: Vec<Task> = ids.iter().flat_map(|id| view.tasks_of_node(id)).cloned().collect();
+        let tasks: Vec<Task> = ids.iter().flat_map(|id| view.tasks_by_node(id)).cloned().collect();
         let node =
             |name| view.resolve::<Node>(name).map(|n| n.id.clone()).map_err(|e| e.to_string());
         let containers = tasks.iter().map(|task| container_id(&task.id));
@@ -128,7 +132,7 @@ impl Fixture {
         let references = containers.chain(["web.m1".into(), "web.w1".into()]);
         let resolved = references.map(|reference| self.exec_target(&reference));
         let resolved = resolved.chain(["m1", "w1", "victim0", VICTIM].map(node)).collect();
-        let assignments = ids.map(|id| without_attacker(assignments_of(&view, id))).into();
+        let assignments = ids.map(|id| without_attacker(node_assignments(&view, id))).into();
         ProtectedState {
             nodes: ids.map(|id| self.world.get_node(id)).into(),
             tasks,
@@ -143,8 +147,8 @@ impl Fixture {
         let victim_claim = self.world.get_node(VICTIM).container_attachments[0].claimed_at;
         let mut allowed: Vec<String> = vec!["w2".into(), ATTACKER.into()];
         allowed
-            .extend(view.tasks_of_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
-        for assignment in assignments_of(&view, VICTIM).into_values() {
+            .extend(view.tasks_by_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
+        for assignment in node_assignments(&view, VICTIM).into_values() {
             let Some(Item::Endpoint(endpoint)) = assignment.item else { continue };
             for backend in endpoint.backends.iter().filter(|backend| backend.node_id == ATTACKER) {
                 let is_harmless = |name: &String| match endpoint.service_name.as_str() {

@@ -18,7 +18,7 @@ async fn register(
     Ok(term.dispatcher.session(request).await?.into_inner())
 }
 
-fn described_as(hostname: &str, data_path_addr: &str) -> NodeDescription {
+fn node_description(hostname: &str, data_path_addr: &str) -> NodeDescription {
     let (hostname, data_path_addr) = (hostname.into(), data_path_addr.into());
     NodeDescription { hostname, data_path_addr, ..NodeDescription::default() }
 }
@@ -27,15 +27,15 @@ fn described_as(hostname: &str, data_path_addr: &str) -> NodeDescription {
 async fn rejects_address_of_another_live_node() {
     let world = World::new(&["w1", "w2"]);
     let term = start_term(&world.store);
-    let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     let status =
-        register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.1")).await.err().unwrap();
+        register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.err().unwrap();
     assert!(status.message().contains("10.0.0.1 is already used by node w1 (w1)"), "{status:?}");
     assert_eq!(state(&world, "w2"), NodeState::NodeDown);
     assert_eq!(world.get_node("w2").status.unwrap().message, status.message());
     assert_eq!(world.get_node("w2").description.unwrap().data_path_addr, "");
     assert_eq!(state(&world, "w1"), NodeState::NodeReady);
-    let _w2 = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.2")).await.unwrap();
+    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
     assert_eq!(state(&world, "w2"), NodeState::NodeReady, "a unique address should be accepted");
 }
 
@@ -43,12 +43,12 @@ async fn rejects_address_of_another_live_node() {
 async fn address_owner_evicts_false_claimant() {
     let world = World::new(&["w1", "w2"]);
     let term = start_term(&world.store);
-    let _w2 = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.1")).await.unwrap();
-    let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.unwrap();
+    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(state(&world, "w1"), NodeState::NodeReady);
     assert_eq!(state(&world, "w2"), NodeState::NodeDown);
     assert!(!term.dispatcher.shared.sessions.contains("w2"));
-    let retry = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.1")).await;
+    let retry = register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await;
     assert!(retry.err().unwrap().message().contains("is already used by node w1"));
 }
 
@@ -56,11 +56,12 @@ async fn address_owner_evicts_false_claimant() {
 async fn rejoined_host_replaces_disconnected_node() {
     let world = World::new(&["old", "new"]);
     let term = start_term(&world.store);
-    let old = register(&term, "old", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
-    assert!(register(&term, "new", "10.0.0.1", described_as("w1", "10.0.0.1")).await.is_err());
+    let old = register(&term, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
+    assert!(register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.is_err());
     drop(old);
     sleep_secs(0.1).await;
-    let _new = register(&term, "new", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let _new =
+        register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(state(&world, "new"), NodeState::NodeReady);
     assert_eq!(state(&world, "old"), NodeState::NodeDown);
 }
@@ -70,16 +71,16 @@ async fn hostname_belongs_to_first_claimant() {
     let world = World::new(&["w1", "w2", "w3"]);
     let term = start_term(&world.store);
     let has_conflict = |id: &str| world.get_node(id).status.unwrap().hostname_conflict;
-    let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
+    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
     // A node with a duplicate hostname can still join.
-    let _w2 = register(&term, "w2", "10.0.0.2", described_as("W1", "")).await.unwrap();
+    let _w2 = register(&term, "w2", "10.0.0.2", node_description("W1", "")).await.unwrap();
     assert_eq!((has_conflict("w1"), has_conflict("w2")), (false, true));
     assert_eq!(state(&world, "w2"), NodeState::NodeReady);
-    let _again = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
+    let _again = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
     assert!(!has_conflict("w1"), "owner should keep the hostname after reregistering");
-    let _other = register(&term, "w1", "10.0.0.1", described_as("other", "")).await.unwrap();
+    let _other = register(&term, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
     assert!(!has_conflict("w2"), "hostname should pass on after the owner is renamed");
-    let _w3 = register(&term, "w3", "10.0.0.3", described_as("w1", "")).await.unwrap();
+    let _w3 = register(&term, "w3", "10.0.0.3", node_description("w1", "")).await.unwrap();
     assert!(has_conflict("w3"));
 }
 
@@ -87,7 +88,7 @@ async fn hostname_belongs_to_first_claimant() {
 fn with_separate_data_path(hostname: &str, listen: &str, data_path_addr: &str) -> NodeDescription {
     NodeDescription {
         listen_addr: format!("{listen}:2377"),
-        ..described_as(hostname, data_path_addr)
+        ..node_description(hostname, data_path_addr)
     }
 }
 
@@ -118,13 +119,14 @@ async fn rejoined_host_reclaims_hostname() {
     let world = World::new(&["old", "clone", "new"]);
     let term = start_term(&world.store);
     let has_conflict = |id: &str| world.get_node(id).has_hostname_conflict();
-    let old = register(&term, "old", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let old = register(&term, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     drop(old);
     sleep_secs(10.0).await;
     let _clone =
-        register(&term, "clone", "10.0.0.2", described_as("w1", "10.0.0.2")).await.unwrap();
+        register(&term, "clone", "10.0.0.2", node_description("w1", "10.0.0.2")).await.unwrap();
     assert_eq!((has_conflict("old"), has_conflict("clone")), (false, true));
-    let _new = register(&term, "new", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let _new =
+        register(&term, "new", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(
         (has_conflict("old"), has_conflict("clone"), has_conflict("new")),
         (true, true, false)
@@ -141,13 +143,13 @@ async fn renamed_node_does_not_inherit_hostname() {
     });
     let term = start_term(&world.store);
     let has_conflict = || world.get_node("w2").has_hostname_conflict();
-    let _w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "")).await.unwrap();
-    let _w2 = register(&term, "w2", "10.0.0.2", described_as("w1", "")).await.unwrap();
-    let _other = register(&term, "w1", "10.0.0.1", described_as("other", "")).await.unwrap();
+    let _w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
+    let _w2 = register(&term, "w2", "10.0.0.2", node_description("w1", "")).await.unwrap();
+    let _other = register(&term, "w1", "10.0.0.1", node_description("other", "")).await.unwrap();
     assert!(has_conflict(), "released hostname should not pass to a renamed node");
-    let _removed = register(&term, "w2", "10.0.0.2", described_as("gone", "")).await.unwrap();
+    let _removed = register(&term, "w2", "10.0.0.2", node_description("gone", "")).await.unwrap();
     assert!(has_conflict(), "hostname of a removed node should not be claimable");
-    let _original = register(&term, "w2", "10.0.0.2", described_as("w2", "")).await.unwrap();
+    let _original = register(&term, "w2", "10.0.0.2", node_description("w2", "")).await.unwrap();
     assert!(!has_conflict());
 }
 
@@ -155,12 +157,13 @@ async fn renamed_node_does_not_inherit_hostname() {
 async fn lookalike_hostnames_are_conflicts() {
     let world = World::new(&["w1", "w2"]);
     let term = start_term(&world.store);
-    let _w1 = register(&term, "w1", "10.0.0.1", described_as("host-1", "")).await.unwrap();
+    let _w1 = register(&term, "w1", "10.0.0.1", node_description("host-1", "")).await.unwrap();
     for lookalike in ["host-1 ", "host-1.", "host-1\u{2063}", "w1"] {
-        let _w2 = register(&term, "w2", "10.0.0.2", described_as(lookalike, "")).await.unwrap();
+        let _w2 = register(&term, "w2", "10.0.0.2", node_description(lookalike, "")).await.unwrap();
         assert!(world.get_node("w2").has_hostname_conflict(), "{lookalike:?}");
     }
-    let _w2 = register(&term, "w2", "10.0.0.2", described_as("host-2.example", "")).await.unwrap();
+    let _w2 =
+        register(&term, "w2", "10.0.0.2", node_description("host-2.example", "")).await.unwrap();
     assert!(!world.get_node("w2").has_hostname_conflict());
 }
 
@@ -171,21 +174,22 @@ async fn rejects_duplicate_key_unless_same_host() {
     let tunnel_keys = vec![TunnelKey { public_key: vec![7; 32], epoch: 1 }];
     let keyed = |hostname, addr| {
         let tunnel_keys = tunnel_keys.clone();
-        NodeDescription { tunnel_keys, ..described_as(hostname, addr) }
+        NodeDescription { tunnel_keys, ..node_description(hostname, addr) }
     };
     register(&term, "w1", "10.0.0.1", keyed("w1", "10.0.0.1")).await.unwrap();
     // The daemon restarted and has not loaded its keys yet.
-    let w1 = register(&term, "w1", "10.0.0.1", described_as("w1", "10.0.0.1")).await.unwrap();
+    let w1 = register(&term, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     let status = register(&term, "w2", "10.0.0.2", keyed("w2", "10.0.0.2")).await.err().unwrap();
     assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
-    let mut w2 = register(&term, "w2", "10.0.0.2", described_as("w2", "10.0.0.2")).await.unwrap();
+    let mut w2 =
+        register(&term, "w2", "10.0.0.2", node_description("w2", "10.0.0.2")).await.unwrap();
     let session_id = w2.next().await.unwrap().unwrap().session_id;
-    let beat = HeartbeatRequest {
+    let heartbeat = HeartbeatRequest {
         session_id,
         tunnel_keys: tunnel_keys.clone(),
         ..HeartbeatRequest::default()
     };
-    let status = term.dispatcher.heartbeat(request_from("w2", beat)).await.err().unwrap();
+    let status = term.dispatcher.heartbeat(request_from("w2", heartbeat)).await.err().unwrap();
     assert!(status.message().contains("is already used by node w1 (w1)"), "{status}");
     drop(w1);
     sleep_secs(2.0).await;

@@ -32,9 +32,9 @@ impl Update<'_> {
     pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wake: &mut Wake) {
         let running = slots.iter().flat_map(|s| &s.created).filter(|t| !t.is_terminal());
         let last = running.map(running_since).max().unwrap_or(self.started_at);
-        let done_at = last.saturating_add(nanos(self.monitor()));
+        let done_at = last.saturating_add(nanos(self.monitor_period()));
         if done_at > pass.now {
-            return wake.at(done_at);
+            return wake.request_at(done_at);
         }
         let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackCompleted, "rollback")
@@ -45,7 +45,7 @@ impl Update<'_> {
         set_status(pass, self.service.clone(), state, &message);
     }
 
-    fn monitor(&self) -> Duration {
+    fn monitor_period(&self) -> Duration {
         or_default(self.config.monitor.as_ref(), defaults::UPDATE_MONITOR)
     }
 
@@ -68,7 +68,7 @@ impl Update<'_> {
         let within_monitor = || match task.running_since.as_ref() {
             None => true,
             Some(started_at) => {
-                status_at(task).saturating_sub(to_nanos(started_at)) <= nanos(self.monitor())
+                status_at(task).saturating_sub(to_nanos(started_at)) <= nanos(self.monitor_period())
             }
         };
         self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())

@@ -39,7 +39,7 @@ fn ignores_host_routes_that_cover_entire_pool() {
     world.network("app", |_| {});
     world.service("web", 1, |s| on_network(s, "app"));
     world.converge();
-    assert_eq!(world.running("web"), 1);
+    assert_eq!(world.running_count("web"), 1);
     let subnets = ["ingress", "app"].map(|id| get_network(&world, id).subnet);
     assert_eq!(subnets, ["10.255.255.0/24", "10.255.254.0/24"]);
 }
