@@ -10,7 +10,7 @@ use swarm_api::{
 use crate::case::{Case, CaseResult};
 use crate::world::{ExitCodeFn, NEW_IMAGE, OLD_IMAGE, SimError, World, service};
 
-/// Simulated duration that exceeds any delay or monitor period in a case.
+/// Simulated time in seconds. Exceeds any delay or monitor period in a case.
 const SETTLE_SECS: usize = 120;
 
 pub fn evaluate(case: &Case) -> CaseResult {

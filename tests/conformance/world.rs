@@ -94,7 +94,7 @@ impl World {
         Ok(())
     }
 
-    /// Updates the service to the [`NEW`] image.
+    /// Updates the service to [`NEW_IMAGE`].
     pub fn update(&mut self) -> Result<(), SimError> {
         self.edit(|service: &mut Service| {
             let Some(spec) = service.spec.as_mut() else { return };
@@ -217,7 +217,7 @@ impl World {
     }
 }
 
-/// Returns a spec that uses the [`OLD`] image, with the defaults that `manager::control` fills in.
+/// Returns a spec that uses [`OLD_IMAGE`], with the defaults that `manager::control` fills in.
 pub fn service() -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: named("s"), ..ServiceSpec::default() };
     let task = spec.task.get_or_insert_default();

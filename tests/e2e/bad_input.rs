@@ -137,14 +137,14 @@ fn commands_fail_clearly_without_daemon_or_quorum() {
     let cluster = Cluster::new(3, 0);
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let followers: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader).collect();
-    cluster.lab().kill(followers[0]).expect("kill");
+    cluster.lab().kill(followers[0]).expect("failed to kill daemon");
     assert_rejected(
         &cluster,
         followers[0],
         &["node", "ls"],
         &["swarmd is not running", "start it"],
     );
-    cluster.lab().kill(&leader).expect("kill");
+    cluster.lab().kill(&leader).expect("failed to kill daemon");
     let create = ["config", "create", "c", "/etc/hostname"];
     let expected = ["the cluster has no leader", "a majority of managers must be running"];
     assert_rejected(&cluster, followers[1], &create, &expected);
@@ -153,7 +153,7 @@ fn commands_fail_clearly_without_daemon_or_quorum() {
     assert!(cluster.ctl(followers[1], &["info"]).ok().contains("Is Manager: true"));
     cluster.ctl(followers[1], &["image", "ls"]).ok();
 
-    cluster.lab().start(&leader).expect("start");
+    cluster.lab().start(&leader).expect("failed to start daemon");
     let output = eventually("two of three managers restore the quorum", || {
         let output = cluster.ctl(followers[1], &["config", "ls", "--format", "{{.Name}}"]);
         if output.code == Some(0) { Ok(output.stdout) } else { Err(output.stderr) }

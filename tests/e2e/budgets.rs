@@ -11,7 +11,7 @@ use swarm_api::{ListNodesRequest, WatchRequest};
 use swarm_client::call;
 use tonic::Code;
 
-/// Concurrent requests of a viewer or a user of the read-only socket.
+/// Maximum number of concurrent requests for a viewer or a client of the read-only socket.
 const READ_ONLY_REQUESTS: usize = 256;
 
 #[test]
@@ -40,7 +40,7 @@ fn viewer_streams_through_follower_use_own_budget() {
     let open = || async { eve.watch().watch(WatchRequest::default()).await };
     let watch = || flood.block_on(open());
     let streams = flood.block_on(try_join_all((0..READ_ONLY_REQUESTS).map(|_| open()))).unwrap();
-    let status = watch().expect_err("one stream too many");
+    let status = watch().expect_err("stream above the limit should be rejected");
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.message(), "client eve exceeded its budget: at most 256 concurrent requests");
     flood.block_on(async { call!(ann, list_nodes, ListNodesRequest::default()) }).unwrap();
@@ -81,7 +81,7 @@ fn read_only_socket_limits_filters_and_streams() {
     drop(streams);
 }
 
-/// With quadratic work this takes minutes and exceeds the client's timeout.
+/// Guards against quadratic complexity, which would take minutes and exceed the client's timeout.
 #[test]
 fn inspects_and_lists_container_exposing_every_port() {
     let cluster = Cluster::with_busybox(1, 0);

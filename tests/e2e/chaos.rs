@@ -133,14 +133,14 @@ fn inject_faults(cluster: &Cluster, stop: &AtomicBool) -> Vec<Partition> {
     for round in 0.. {
         let node = NODES[(round / 2 + 3) % NODES.len()];
         if round % 2 == 0 {
-            cluster.lab().kill(node).expect("kill");
-            cluster.lab().start(node).expect("start");
+            cluster.lab().kill(node).expect("failed to kill daemon");
+            cluster.lab().start(node).expect("failed to start daemon");
         } else {
             let started = Instant::now();
-            cluster.lab().cut(node).expect("cut");
+            cluster.lab().cut(node).expect("failed to partition node");
             let isolated = Instant::now();
             std::thread::sleep(PARTITION_DURATION);
-            cluster.lab().heal(node).expect("heal");
+            cluster.lab().heal(node).expect("failed to heal partition");
             partitions.push(Partition { node, started, isolated, healed: Instant::now() });
         }
         std::thread::sleep(FAULT_INTERVAL);

@@ -140,14 +140,14 @@ fn removing_down_node_revokes_its_certificate() {
     let error = cluster.ctl("m1", &["node", "rm", "--force", "m2"]).failure();
     assert!(error.contains("must be demoted to worker before removal"), "{error}");
 
-    cluster.lab().kill("w1").expect("kill");
+    cluster.lab().kill("w1").expect("failed to kill daemon");
     eventually("w1 is down", || {
         let actual = nodes(&cluster, "m1");
         let down = actual.contains(&"w1 Down Active".to_owned());
         if down { Ok(()) } else { Err(format!("{actual:?}")) }
     });
     assert_eq!(cluster.ctl("m1", &["node", "rm", "w1"]).ok(), "w1");
-    cluster.lab().start("w1").expect("start");
+    cluster.lab().start("w1").expect("failed to start daemon");
     eventually("w1 reports that it was removed", || {
         let info = cluster.ctl("w1", &["info"]);
         let removed = info.stdout.contains("was removed from the swarm");

@@ -241,8 +241,8 @@ fn log_options_and_restart_policies_work() {
     docker("run -d --name back --restart always busybox sleep 1000");
     docker("kill back");
     assert!(docker(&format!("{state} back")).starts_with("exited 137"));
-    host.cluster.lab().kill("m1").expect("kill");
-    host.cluster.lab().start("m1").expect("start");
+    host.cluster.lab().kill("m1").expect("failed to kill daemon");
+    host.cluster.lab().start("m1").expect("failed to start daemon");
     host.wait_output(&format!("{state} back"), "running 0 ");
     docker("rm -f count tries busy back");
     // Their addresses were released, so the next container gets the first one again.
@@ -323,8 +323,8 @@ fn killed_daemon_neither_loses_nor_leaks_containers() {
                 other => Err(format!("{other:?}")),
             }
         });
-        host.cluster.lab().kill("m1").expect("kill");
-        host.cluster.lab().start("m1").expect("start");
+        host.cluster.lab().kill("m1").expect("failed to kill daemon");
+        host.cluster.lab().start("m1").expect("failed to start daemon");
         workload.kill().and_then(|()| workload.wait()).expect("failed to stop shell");
         assert_eq!(process(), expected);
         let prune = "docker ps -aq -f status=created -f status=exited | xargs -r docker rm -v";

@@ -34,9 +34,9 @@ fn daemon_starts_with_corrupted_state_files() {
     cluster.load_busybox("w1");
     run_on_worker(&cluster, "first");
     for (name, corruption) in ["emptied", "cut", "gone"].iter().zip(CORRUPTIONS) {
-        cluster.lab().kill("w1").expect("kill");
+        cluster.lab().kill("w1").expect("failed to kill daemon");
         run_in_state_dir(&cluster, "w1", &format!("for F in {FILES}; do {corruption}; done"));
-        cluster.lab().start("w1").expect("start");
+        cluster.lab().start("w1").expect("failed to start daemon");
         cluster
             .lab()
             .wait_ready("w1", Duration::from_secs(60))
@@ -54,7 +54,7 @@ fn daemon_starts_with_corrupted_state_files() {
 #[test]
 fn manager_without_identity_reports_fix_and_keeps_store() {
     let cluster = Cluster::new(1, 0);
-    cluster.lab().kill("m1").expect("kill");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
     run_in_state_dir(&cluster, "m1", &format!("mv {IDENTITY} kept"));
     // The daemon exits immediately.
     let _ = cluster.lab().start("m1");
@@ -66,7 +66,7 @@ fn manager_without_identity_reports_fix_and_keeps_store() {
     // The message is logged shortly before the daemon exits.
     let _ = cluster.lab().kill("m1");
     run_in_state_dir(&cluster, "m1", &format!("mv kept {IDENTITY}"));
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     cluster.lab().wait_ready("m1", Duration::from_secs(60)).expect("daemon should become ready");
     eventually("m1 is the leader again", || {
         let output = cluster.ctl("m1", &["node", "ls"]);

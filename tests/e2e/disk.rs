@@ -17,14 +17,14 @@ impl<'c> SmallDisk<'c> {
     fn mount(cluster: &'c Cluster, node: &'static str, subdir: &str, megabytes: u32) -> Self {
         let dir = cluster.state_dir(node).join(subdir).display().to_string();
         let dir = dir.trim_end_matches('/').to_owned();
-        cluster.lab().kill(node).expect("kill");
+        cluster.lab().kill(node).expect("failed to kill daemon");
         let disk = Self { cluster, node, dir };
         // The mount is removed together with the lab.
         disk.run(&format!(
             "cp -a $DISK $DISK.old && mount -t tmpfs -o size={megabytes}m small $DISK && \
              cp -a $DISK.old/. $DISK/ && rm -r $DISK.old"
         ));
-        cluster.lab().start(node).expect("start");
+        cluster.lab().start(node).expect("failed to start daemon");
         disk
     }
 
@@ -91,8 +91,8 @@ fn full_manager_disks_reject_only_new_objects() {
     let scaled = cluster.ctl("m1", &["service", "scale", "-d", "s=5"]).failure();
     assert!(scaled.contains("not enough disk space on manager m"), "{scaled}");
     // A daemon that starts on a full disk behaves the same way.
-    cluster.lab().kill("m3").expect("kill");
-    cluster.lab().start("m3").expect("start");
+    cluster.lab().kill("m3").expect("failed to kill daemon");
+    cluster.lab().start("m3").expect("failed to start daemon");
     eventually("m3 responds", || {
         let output = cluster.ctl("m3", &["service", "ls", "--format", "{{.Name}}"]);
         if output.stdout.contains("old") { Ok(()) } else { Err(output.stderr) }

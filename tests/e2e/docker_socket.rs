@@ -35,17 +35,17 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
     let container = cluster.container("proxy", "m1");
     let services = || send_from(&container, "GET /services");
     assert!(services().unwrap().contains("\"Name\":\"proxy\""));
-    cluster.lab().kill("m1").expect("kill");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
     // The connection is queued until the next daemon accepts it.
     let path = format!("/proc/{}/root/var/run/docker.sock", container.pid);
     let queued = UnixStream::connect(path)
         .expect("socket should accept connections while the daemon is down");
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     let response = send(queued, "GET /_ping").unwrap();
     assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("OK"), "{response}");
-    cluster.lab().wait_ready("m1", TIMEOUT).expect("ready");
-    cluster.lab().stop("m1").expect("stop");
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().wait_ready("m1", TIMEOUT).expect("daemon should become ready");
+    cluster.lab().stop("m1").expect("failed to stop daemon");
+    cluster.lab().start("m1").expect("failed to start daemon");
     eventually("the API lists the service", || match services()? {
         response if response.contains("\"Name\":\"proxy\"") => Ok(()),
         response => Err(response),
@@ -133,7 +133,7 @@ fn shutdown_closes_event_streams_and_removes_socket() {
     let mut head = [0; 15];
     stream.read_exact(&mut head).expect("headers should arrive before the first event");
     assert_eq!(&head, b"HTTP/1.1 200 OK");
-    cluster.lab().stop("m1").expect("stop");
+    cluster.lab().stop("m1").expect("failed to stop daemon");
     let mut rest = String::new();
     stream.read_to_string(&mut rest).expect("stream should terminate");
     assert!(rest.ends_with("0\r\n\r\n"), "{rest}");
@@ -148,7 +148,8 @@ fn follower_reads_own_writes_and_emits_events() {
     let leader = cluster.leader("m1").unwrap();
     let follower = if leader == "m3" { "m2" } else { "m3" };
     let socket = cluster.docker_socket(follower);
-    let request = |line: &str| send(UnixStream::connect(&socket).expect("connect"), line).unwrap();
+    let request =
+        |line: &str| send(UnixStream::connect(&socket).expect("failed to connect"), line).unwrap();
     for n in 0..5 {
         let create = ["service", "create", "-d", "--name", &format!("s{n}"), "busybox"];
         cluster.ctl(follower, &create).ok();

@@ -33,7 +33,7 @@ impl Hosts {
         let mut command = self.command(host, "swarm unlock");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("failed to start docker");
-        let mut input = child.stdin.take().expect("piped");
+        let mut input = child.stdin.take().expect("stream should be piped");
         writeln!(input, "{key}").expect("failed to write key");
         drop(input);
         Outcome::from_output(
@@ -65,8 +65,8 @@ fn docker_cli_manages_swarm_lifecycle() {
 
     hosts.docker("m1", "swarm update --autolock=true").ok();
     let key = hosts.docker("m1", "swarm unlock-key -q").ok();
-    hosts.cluster.lab().stop("m1").expect("stop");
-    hosts.cluster.lab().start("m1").expect("start");
+    hosts.cluster.lab().stop("m1").expect("failed to stop daemon");
+    hosts.cluster.lab().start("m1").expect("failed to start daemon");
     eventually("the manager is locked", || match hosts.docker("m1", "node ls").stderr {
         stderr if stderr.contains("needs to be unlocked") => Ok(()),
         stderr => Err(stderr),

@@ -109,7 +109,7 @@ fn tcp_api_serves_client_until_it_is_removed() {
     let mut events =
         KillOnDrop(listen.stdout(Stdio::piped()).spawn().expect("failed to start docker events"));
     let mut first = String::new();
-    let output = events.0.stdout.take().expect("piped");
+    let output = events.0.stdout.take().expect("stream should be piped");
     BufReader::new(output).read_line(&mut first).expect("failed to read event");
     assert!(!first.is_empty());
     clients.cluster.ctl("m1", &["client", "rm", "admin"]).ok();

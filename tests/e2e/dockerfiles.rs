@@ -88,7 +88,7 @@ impl Docker {
 
     fn configuration(&self, image: &str) -> String {
         let text = self.run(&["inspect", "-f", "{{json .Config}}", image]);
-        let config: BTreeMap<String, Value> = serde_json::from_str(&text).expect("JSON");
+        let config: BTreeMap<String, Value> = serde_json::from_str(&text).expect("invalid JSON");
         let names = [
             "Cmd",
             "Entrypoint",
@@ -198,7 +198,8 @@ fn built_images_match_docker() {
     });
     let docker = Docker { binary, host, buildkit: if reference.is_some() { "1" } else { "0" } };
     let base_files = docker.files("busybox");
-    let entries = fs::read_dir(&dir).expect("Dockerfiles").flatten().map(|entry| entry.path());
+    let entries =
+        fs::read_dir(&dir).expect("failed to list Dockerfiles").flatten().map(|entry| entry.path());
     let is_manual = |path: &Path| {
         fs::read_to_string(path).expect("failed to read Dockerfile").starts_with(MANUAL_DIRECTIVE)
     };

@@ -86,10 +86,10 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
         let third = cluster.container("all", "m3");
         eventually("the new node can connect", || round_trip(&third, &address));
         cluster.shell("m1", "swarmctl network rotate-keys").ok();
-        cluster.lab().kill("m2").expect("kill");
+        cluster.lab().kill("m2").expect("failed to kill daemon");
         eventually("traffic continues without the daemon", || round_trip(&third, &address));
         let before = cluster.process("m2", WIREGUARD_PROCESS).unwrap();
-        cluster.lab().start("m2").expect("start");
+        cluster.lab().start("m2").expect("failed to start daemon");
         eventually("traffic continues after the daemon restart", || round_trip(&local, &address));
         assert_eq!(
             cluster.process("m2", WIREGUARD_PROCESS),

@@ -35,13 +35,13 @@ fn containers_outlive_daemon_and_are_reconciled_on_restart() {
     let before = cluster.container_pids();
     assert_eq!(before.len(), 2);
 
-    cluster.lab().kill("m1").expect("kill");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
     set_flag(dir.path(), "go");
     eventually("the short-lived container exits", || {
         let remaining = cluster.container_pids();
         if remaining.len() == 1 { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     let task = cluster.wait_state("m1", "brief", "Failed");
     assert_eq!(task.error, "task: non-zero exit (3)");
     assert_eq!(raw_log(&cluster, "brief"), "bye\n");

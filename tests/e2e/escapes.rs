@@ -38,7 +38,7 @@ impl Target {
     }
 
     fn path(&self) -> &str {
-        self.dir.path().to_str().expect("UTF-8")
+        self.dir.path().to_str().expect("path should be valid UTF-8")
     }
 
     /// Runs `work` repeatedly while the shell command `line` runs in the container.
@@ -102,7 +102,8 @@ fn symlink_swap_during_copy_or_mount_cannot_escape() {
     let local = tempfile::tempdir().expect("failed to create temp directory");
     fs::write(local.path().join("written"), "from outside").expect("failed to write file");
     let (source, destination) = (local.path().join("written"), local.path().join("copied"));
-    let [source, destination] = [&source, &destination].map(|path| path.to_str().expect("UTF-8"));
+    let [source, destination] =
+        [&source, &destination].map(|path| path.to_str().expect("path should be valid UTF-8"));
     let swap_loop = |parent: &str| {
         format!(
             "mkdir -p {parent}/way; while :; do mv {parent}/way {parent}/real; ln -s {0} \
@@ -165,7 +166,8 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
         let dockerfile = format!("FROM busybox AS base\n{steps}\n");
         fs::write(context.path().join("Dockerfile"), &dockerfile)
             .expect("failed to write Dockerfile");
-        let built = target.ctl(&["build", context.path().to_str().expect("UTF-8")]);
+        let built =
+            target.ctl(&["build", context.path().to_str().expect("path should be valid UTF-8")]);
         let log = format!("{}{}", built.stdout, built.stderr);
         assert!(!log.contains("the host's"), "{dockerfile}{log}");
         target.assert_untouched();

@@ -20,7 +20,7 @@ fn with_input(command: &mut Command, input: &str) -> Outcome {
     let line = format!("{command:?}");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("failed to start command");
-    let mut stdin = child.stdin.take().expect("piped");
+    let mut stdin = child.stdin.take().expect("stream should be piped");
     let input = input.to_owned();
     let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output().expect("failed to wait for command");
@@ -123,7 +123,7 @@ fn exec_forwards_streams_exit_code_and_user() {
     let unknown = cluster.ctl("w1", &["exec", "t.1", "true"]);
     assert!(unknown.stderr.contains("this node is a worker"), "{unknown:#?}");
 
-    // The command is hung up when its client disconnects.
+    // The command receives a hangup when its client disconnects.
     let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);
     let mut sleeping = sleeping.spawn().expect("failed to start swarmctl");
     let is_running = || sh(&[], "ps | grep -c '[s]leep 999'").stdout == "1\n";
@@ -173,7 +173,7 @@ fn docker_cli_execs_and_attaches_to_task_container() {
     let mut attached = command(&["attach", &container]);
     let attached = attached.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut attached = attached.expect("failed to start docker");
-    let mut lines = BufReader::new(attached.stdout.take().expect("piped")).lines();
+    let mut lines = BufReader::new(attached.stdout.take().expect("stream should be piped")).lines();
     assert_eq!(
         lines.next().expect("output should not be empty").expect("failed to read line"),
         "beat"

@@ -32,7 +32,7 @@ fn leader_failover_preserves_acknowledged_writes() {
         acknowledged.insert(create(index).expect("write should succeed with all managers up"));
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| cluster.lab().kill(&leader).expect("kill"));
+        scope.spawn(|| cluster.lab().kill(&leader).expect("failed to kill daemon"));
         for index in 10..30 {
             // A write may fail during the election, but an acknowledged write must not be lost.
             if let Ok(name) = create(index) {
@@ -46,7 +46,7 @@ fn leader_failover_preserves_acknowledged_writes() {
     for node in &survivors {
         assert!(configs(&cluster, node).is_superset(&acknowledged), "{node}");
     }
-    cluster.lab().start(&leader).expect("start");
+    cluster.lab().start(&leader).expect("failed to start daemon");
     eventually("the former leader has caught up", || {
         let output = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
         let names: BTreeSet<String> = output.stdout.lines().map(str::to_owned).collect();
@@ -68,11 +68,11 @@ fn full_restart_restores_state_without_restarting_containers() {
 
     let names: Vec<String> = cluster.lab().hosts().iter().map(|h| h.name.clone()).collect();
     for name in &names {
-        cluster.lab().kill(name).expect("kill");
+        cluster.lab().kill(name).expect("failed to kill daemon");
     }
     assert_eq!(cluster.container_pids(), before.1, "containers should outlive the daemons");
     for name in &names {
-        cluster.lab().start(name).expect("start");
+        cluster.lab().start(name).expect("failed to start daemon");
     }
     eventually("all nodes are ready", || {
         let output = cluster.ctl("m3", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
@@ -97,13 +97,13 @@ fn partitioned_node_tasks_are_rescheduled_then_stopped() {
     cluster.wait_running("m1", "s", 2);
     assert_eq!(cluster.task_hosts("m1", "s"), ["w1", "w2"]);
     let before = cluster.container_pids();
-    cluster.lab().cut("w1").expect("cut");
+    cluster.lab().cut("w1").expect("failed to partition node");
     eventually("both tasks run on w2", || {
         let hosts = cluster.task_hosts("m1", "s");
         if hosts == ["w2", "w2"] { Ok(()) } else { Err(format!("{hosts:?}")) }
     });
     assert_eq!(cluster.container_pids().len(), 3, "the old task on w1 should still be running");
-    cluster.lab().heal("w1").expect("heal");
+    cluster.lab().heal("w1").expect("failed to heal partition");
     eventually("the old task is stopped", || {
         let remaining = cluster.container_pids();
         if remaining.len() == 2 { Ok(()) } else { Err(format!("{remaining:?}")) }
@@ -132,12 +132,15 @@ fn majority_partition_accepts_writes_and_minority_rejects() {
     cluster.create("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let before = cluster.container_pids();
-    cluster.lab().partition(&[vec![leader.clone()], majority.clone()]).expect("partition");
+    cluster
+        .lab()
+        .partition(&[vec![leader.clone()], majority.clone()])
+        .expect("failed to partition cluster");
     cluster.ctl(&majority[0], &["config", "create", "kept", "/etc/hostname"]).ok();
     let error = cluster.ctl(&leader, &["config", "create", "lost", "/etc/hostname"]).failure();
     assert!(error.contains("the cluster has no leader"), "{error}");
 
-    cluster.lab().heal_all().expect("heal");
+    cluster.lab().heal_all().expect("failed to heal partition");
     eventually("the old leader has caught up", || {
         let output = cluster.ctl(&leader, &["config", "ls", "--format", "{{.Name}}"]);
         if output.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{output:?}")) }

@@ -60,7 +60,7 @@ impl RunningCommand {
     fn start(cluster: &Cluster, node: &str, args: &[&str]) -> Self {
         let mut command = cluster.ctl_command(node, args);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("failed to start command");
-        let output = BufReader::new(child.stdout.take().expect("piped"));
+        let output = BufReader::new(child.stdout.take().expect("stream should be piped"));
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
@@ -141,7 +141,7 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
 fn rotation_waits_until_down_node_returns_or_is_removed() {
     let cluster = Cluster::new(1, 2);
     let old = cluster_root(&cluster, "m1");
-    cluster.lab().kill("w1").expect("kill");
+    cluster.lab().kill("w1").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w1 Down");
     let mut rotation = RunningCommand::start(&cluster, "m1", &["ca", "--rotate"]);
     rotation.wait_output("rotated TLS certificates:  2/3 nodes");
@@ -151,12 +151,12 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
         old.digest(),
         "the root should not change until the rotation completes"
     );
-    cluster.lab().start("w1").expect("start");
+    cluster.lab().start("w1").expect("failed to start daemon");
     rotation.wait_success();
     let second = cluster_root(&cluster, "m1");
     assert_ne!(second.digest(), old.digest());
 
-    cluster.lab().kill("w2").expect("kill");
+    cluster.lab().kill("w2").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w2 Down");
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
     // Start a second rotation before the first completes, then a third to a custom root. The last one takes precedence.
@@ -173,7 +173,7 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     });
     let error = cluster.ctl("m1", &rotate_to_custom).failure();
     assert!(error.contains("rotation would have no effect"), "{error}");
-    cluster.lab().start("w2").expect("start");
+    cluster.lab().start("w2").expect("failed to start daemon");
     // The node and the current managers no longer trust each other.
     eventually("w2 reports that it has no manager", || {
         let info = cluster.ctl("w2", &["info"]);
@@ -196,7 +196,7 @@ fn nodes_renew_expired_certificates_with_their_keys() {
     let rotate = ["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &rotate).ok(), "");
     for (host, role) in [("w1", NodeRole::Worker), ("m1", NodeRole::Manager)] {
-        cluster.lab().kill(host).expect("kill");
+        cluster.lab().kill(host).expect("failed to kill daemon");
         let valid = identity(&cluster, host);
         let (key, csr) = new_csr().expect("failed to generate CSR");
         // The certificate must be newer than the node's previous one.
@@ -216,7 +216,7 @@ fn nodes_renew_expired_certificates_with_their_keys() {
         let file =
             std::fs::File::open(dir.join("swarm-node.pem")).expect("failed to open certificate");
         file.set_modified(issued_at).expect("failed to set modification time");
-        cluster.lab().start(host).expect("start");
+        cluster.lab().start(host).expect("failed to start daemon");
         eventually(&format!("{host} has a valid certificate"), || {
             let current = identity(&cluster, host);
             let valid = !current.is_expired(SystemTime::now());

@@ -39,7 +39,7 @@ fn pinned_digest(cluster: &Cluster, image: &str) -> String {
     pinned.split_once('@').expect(&pinned).1.to_owned()
 }
 
-/// Starts a service with one task on `node`, and returns the task's image reference and id.
+/// Starts a service with one task on `node`, and returns the task's image reference and ID.
 fn start_task(cluster: &Cluster, node: &str, flags: &str) -> (String, String) {
     let name = format!("on-{node}");
     let line = format!("--name {name} --constraint node.hostname=={node} {flags} sleep 1000");
@@ -132,7 +132,7 @@ impl Operator {
 #[test]
 fn digest_reference_creates_no_tag() {
     let cluster = Cluster::new(1, 1);
-    let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
+    let registry = Registry::start(&cluster, "m1").expect("docker-registry should be installed");
     let original = registry.push(&busybox(), "app", "1");
     let digest = pinned_digest(&cluster, &original);
     // m1 pulls it from the registry on its loopback address, and w1 fetches it from m1.
@@ -226,7 +226,7 @@ fn operator_runs_only_images_of_allowed_repositories() {
     let private_id = build(&cluster, "bank/private:1");
     build(&cluster, "shop/web:1");
     build(&cluster, "base/java:1");
-    let registry = Registry::start(&cluster, "m1").expect("docker-registry is installed");
+    let registry = Registry::start(&cluster, "m1").expect("docker-registry should be installed");
     let public = registry.push(&busybox(), "public", "1");
     let operator = Operator::new(&cluster, "ci", "--stack shop");
 

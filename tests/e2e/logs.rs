@@ -54,7 +54,7 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
     let child = follow.stdout(Stdio::piped()).spawn().expect("failed to start swarmctl");
     let mut child = KillOnDrop(child);
     std::fs::write(dir.path().join("go"), "").expect("failed to create flag file");
-    let lines = BufReader::new(child.0.stdout.take().expect("piped")).lines();
+    let lines = BufReader::new(child.0.stdout.take().expect("stream should be piped")).lines();
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     for _ in 0..3 {

@@ -49,7 +49,7 @@ fn rejects_membership_changes_that_lose_quorum() {
     let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
     };
-    cluster.lab().kill(down).expect("kill");
+    cluster.lab().kill(down).expect("failed to kill daemon");
     wait_unreachable(&cluster, &leader, down);
     let before = managers(&cluster, other);
     for (node, args) in [
@@ -99,7 +99,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
     let [other, down] = names.iter().filter(|n| **n != leader).collect::<Vec<_>>()[..] else {
         panic!("{leader} of {names:?}")
     };
-    cluster.lab().kill(down).expect("kill");
+    cluster.lab().kill(down).expect("failed to kill daemon");
     wait_unreachable(&cluster, &leader, down);
     let outcome = cluster.ctl(other, &["leave", "--force"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
@@ -144,7 +144,7 @@ fn manager_is_rediscovered_after_address_change() {
         let node = cluster.leader("m1").expect("cluster should have a leader");
         let node = if round == 0 { node } else { "m2".to_owned() };
         let address = cluster.move_host(&node);
-        cluster.lab().start(&node).expect("start");
+        cluster.lab().start(&node).expect("failed to start daemon");
         for witness in ["m1", "m2", "m3"] {
             eventually(&format!("{witness} has the new address of {node}"), || {
                 let actual = manager_address(&cluster, witness, &node);
@@ -170,7 +170,7 @@ fn moved_managers_rediscover_each_other_through_worker() {
     let before = cluster.container_pids();
     let moved: Vec<String> = ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
     for node in ["m1", "m2", "m3"] {
-        cluster.lab().start(node).expect("start");
+        cluster.lab().start(node).expect("failed to start daemon");
     }
     wait_managers(&cluster, "m3", 3);
     for (node, address) in ["m1", "m2", "m3"].iter().zip(&moved) {
@@ -194,7 +194,7 @@ fn moved_managers_recover_with_manual_addresses() {
     let former = cluster.address("m2");
     let moved: Vec<String> = ["m1", "m2", "m3"].iter().map(|m| cluster.move_host(m)).collect();
     for node in ["m1", "m2", "m3"] {
-        cluster.lab().start(node).expect("start");
+        cluster.lab().start(node).expect("failed to start daemon");
     }
     cluster
         .lab()
@@ -230,12 +230,12 @@ fn wait_managers_up(cluster: &Cluster, node: &str, expected: usize) {
 #[test]
 fn manager_recovers_from_lost_raft_log() {
     let cluster = Cluster::new(3, 0);
-    let leader = cluster.leader("m1").expect("a leader");
+    let leader = cluster.leader("m1").expect("cluster should have a leader");
     for down in [leader.as_str(), "m2"] {
-        cluster.lab().kill(down).expect("kill");
+        cluster.lab().kill(down).expect("failed to kill daemon");
         let dir = cluster.state_dir(down).join("cluster/raft");
         std::fs::remove_dir_all(&dir).expect("failed to remove Raft directory");
-        cluster.lab().start(down).expect("start");
+        cluster.lab().start(down).expect("failed to start daemon");
         eventually("the manager serves requests again", || {
             let output = cluster.ctl(down, &["node", "ls"]);
             if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
@@ -256,7 +256,7 @@ fn spare_node_replaces_unreachable_manager() {
         .into_iter()
         .find(|n| **n != *leader)
         .expect("cluster should have a follower");
-    cluster.lab().kill(down).expect("kill");
+    cluster.lab().kill(down).expect("failed to kill daemon");
     let role = |node: &str| {
         cluster.ctl(&leader, &["node", "inspect", "--format", "{{.Spec.Role}}", node]).ok()
     };
@@ -268,7 +268,7 @@ fn spare_node_replaces_unreachable_manager() {
     });
     assert_eq!(role("w1"), "worker", "a node without the spare label should remain a worker");
     // The replaced manager rejoins as a worker.
-    cluster.lab().start(down).expect("start");
+    cluster.lab().start(down).expect("failed to start daemon");
     eventually("the former manager is a worker", || {
         let outcome = cluster.ctl(down, &["node", "ls"]);
         let worker = outcome.stderr.contains("this node is a worker");
@@ -288,7 +288,7 @@ fn commands_apply_exactly_once_across_leader_kills() {
                 else {
                     continue;
                 };
-                cluster.lab().kill(&leader).expect("kill");
+                cluster.lab().kill(&leader).expect("failed to kill daemon");
                 eventually("a new leader is elected", || {
                     let followers = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
                     let mut actual = followers.map(|m| cluster.leader(m));
@@ -297,7 +297,7 @@ fn commands_apply_exactly_once_across_leader_kills() {
                     next.unwrap_or_else(|| Err("no leader".into()))
                 });
                 // Restart the daemon, as a service manager would.
-                cluster.lab().start(&leader).expect("start");
+                cluster.lab().start(&leader).expect("failed to start daemon");
                 killed += 1;
                 // Wait for the former leader to rejoin before the next kill.
                 wait_managers_up(&cluster, "m1", 3);

@@ -97,7 +97,7 @@ fn query_value(cluster: &Cluster, expr: &str) -> Result<String, String> {
 fn dashboard_queries() -> Vec<String> {
     let text = std::fs::read_to_string(workspace().join("deploy/monitoring/dashboard.json"));
     let dashboard: Value =
-        serde_json::from_str(&text.expect("failed to read dashboard.json")).expect("JSON");
+        serde_json::from_str(&text.expect("failed to read dashboard.json")).expect("invalid JSON");
     let panels = dashboard["panels"].as_array().expect("dashboard should have panels").iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let queries = targets.filter_map(|target| target["expr"].as_str());

@@ -24,7 +24,7 @@ impl Forward {
         let command = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut command = command.expect("failed to start swarmctl");
         let mut line = String::new();
-        let stdout = command.stdout.as_mut().expect("piped");
+        let stdout = command.stdout.as_mut().expect("stream should be piped");
         BufReader::new(stdout).read_line(&mut line).expect("failed to read stdout");
         let address = line.split(' ').nth(1).unwrap_or_default();
         let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -68,7 +68,7 @@ fn forwards_to_task_and_fails_over() {
     let mut closed = Forward::start(&cluster, "web", 81);
     closed.hostname().expect_err("port 81 should have no listener");
     let mut line = String::new();
-    let stderr = closed.command.stderr.as_mut().expect("piped");
+    let stderr = closed.command.stderr.as_mut().expect("stream should be piped");
     BufReader::new(stderr).read_line(&mut line).expect("failed to read stderr");
     assert!(line.starts_with("error: failed to connect to port 81 of container web."), "{line}");
 

@@ -20,7 +20,12 @@ fn ctl(cluster: &Cluster, home: &Path, args: &[&str], input: &str) -> Outcome {
         .stderr(Stdio::piped())
         .spawn()
         .expect("failed to start swarmctl");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("failed to write input");
+    child
+        .stdin
+        .take()
+        .expect("stream should be piped")
+        .write_all(input.as_bytes())
+        .expect("failed to write input");
     Outcome::from_output(
         format!("{args:?}"),
         child.wait_with_output().expect("failed to wait for swarmctl"),

@@ -30,7 +30,7 @@ fn ctl_with_input(cluster: &Cluster, node: &str, args: &[&str], input: &str) -> 
     let mut command = cluster.ctl_command(node, args);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("failed to start swarmctl");
-    let mut stdin = child.stdin.take().expect("piped");
+    let mut stdin = child.stdin.take().expect("stream should be piped");
     // The command may exit before reading its input.
     let _ = writeln!(stdin, "{input}");
     drop(stdin);
@@ -75,8 +75,8 @@ fn assert_populated(cluster: &Cluster, node: &str) {
 }
 
 fn destroy(cluster: &Cluster, node: &str) {
-    cluster.lab().kill(node).expect("kill");
-    cluster.lab().cut(node).expect("cut");
+    cluster.lab().kill(node).expect("failed to kill daemon");
+    cluster.lab().cut(node).expect("failed to partition node");
     let state = cluster.state_dir(node).join("cluster");
     std::fs::remove_dir_all(state).expect("failed to remove cluster state");
 }
@@ -112,7 +112,7 @@ fn daemon_force_new_cluster_flag_applies_once() {
     let cluster = Cluster::with_busybox(3, 1);
     populate(&cluster, 4);
     for node in ["m1", "m2", "m3", "w1"] {
-        cluster.lab().kill(node).expect("kill");
+        cluster.lab().kill(node).expect("failed to kill daemon");
     }
     let before = pids(&cluster, "s", &["m3", "w1"]);
     let worker = run_daemon(&cluster, "w1", "--force-new-cluster");
@@ -123,15 +123,15 @@ fn daemon_force_new_cluster_flag_applies_once() {
     assert_eq!(second.code, Some(1), "{second:?}");
     assert!(second.stderr.contains("already been forced into a new cluster"), "{second:?}");
 
-    cluster.lab().start("m3").expect("start");
-    cluster.lab().start("w1").expect("start");
+    cluster.lab().start("m3").expect("failed to start daemon");
+    cluster.lab().start("w1").expect("failed to start daemon");
     eventually("m3 is the leader", || match cluster.leader("m3") {
         Ok(leader) if leader == "m3" => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_populated(&cluster, "m3");
     // A former manager rejoins as a worker, and its tasks keep running.
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     wait_nodes(&cluster, "m3", &["m1 Ready", "m2 Down", "m3 Ready Leader", "w1 Ready"]);
     assert!(before.is_subset(&pids(&cluster, "s", &["m1", "m3", "w1"])));
     eventually("m1 reports that it is a worker", || {
@@ -175,7 +175,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     cluster.ctl("m1", &["config", "create", "later", "/etc/hostname"]).ok();
     let before = pids(&cluster, "s", &["w1"]);
 
-    cluster.lab().kill("m1").expect("kill");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
     let state = cluster.state_dir("m1");
     std::fs::remove_dir_all(state.join("cluster")).expect("failed to remove cluster state");
     let (state, address) = (state.display().to_string(), cluster.address("m1"));
@@ -195,7 +195,7 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
         "no state should have been created yet"
     );
     run_recover(&["--key-file", &key, "--yes"]).ok();
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     eventually("the worker has reconnected", || {
         let actual = nodes(&cluster, "m1");
         let ready = actual.contains(&"w1 Ready".to_owned());
@@ -249,7 +249,7 @@ fn recovers_from_state_directory_and_keeps_backup() {
     let cluster = Cluster::with_busybox(3, 0);
     populate(&cluster, 3);
     for node in ["m1", "m2", "m3"] {
-        cluster.lab().kill(node).expect("kill");
+        cluster.lab().kill(node).expect("failed to kill daemon");
     }
     let before = pids(&cluster, "s", &["m2"]);
     let (state, address) = (cluster.state_dir("m2").display().to_string(), cluster.address("m2"));
@@ -269,13 +269,13 @@ fn recovers_from_state_directory_and_keeps_backup() {
     let backups =
         backups.filter(|e| e.file_name().to_string_lossy().starts_with("cluster.before-"));
     assert_eq!(backups.count(), 1);
-    cluster.lab().start("m2").expect("start");
+    cluster.lab().start("m2").expect("failed to start daemon");
     eventually("m2 is the leader", || match cluster.leader("m2") {
         Ok(leader) if leader == "m2" => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_populated(&cluster, "m2");
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().start("m1").expect("failed to start daemon");
     wait_nodes(&cluster, "m2", &["m1 Ready", "m2 Ready Leader", "m3 Down"]);
     assert_eq!(pids(&cluster, "s", &["m2"]), before, "the container should have kept running");
 }
@@ -310,7 +310,8 @@ fn automatic_snapshots_respect_retention_limit() {
     assert!(error.contains("between 1 and 1000, got 0"), "{error}");
 }
 
-const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please \
+const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
+ used. Please \
      use \"swarmctl unlock\" to unlock it.";
 
 /// Reads a node's lock file, which changes whenever the unlock key does.
@@ -378,8 +379,8 @@ fn data_key_rotation_preserves_state_and_containers() {
 }
 
 fn restart(cluster: &Cluster, node: &str) {
-    cluster.lab().stop(node).expect("stop");
-    cluster.lab().start(node).expect("start");
+    cluster.lab().stop(node).expect("failed to stop daemon");
+    cluster.lab().start(node).expect("failed to start daemon");
     cluster.lab().wait_ready(node, Duration::from_secs(60)).expect("daemon should become ready");
 }
 

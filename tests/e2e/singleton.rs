@@ -11,7 +11,7 @@ fn partitioned_node_stops_singleton_before_replacement_starts() {
     cluster.wait_running("m1", "db", 1);
     let first = cluster.service_containers("db").remove(0);
     // The task must stop even if the daemon on its node is not running.
-    cluster.lab().kill(&first.node).expect("kill");
+    cluster.lab().kill(&first.node).expect("failed to kill daemon");
     cluster.lab_command("cut", &[&first.node]).ok();
     eventually_within(Duration::from_secs(60), "the task is running on the other node", || {
         let old_alive = first.run("true").code == Some(0);

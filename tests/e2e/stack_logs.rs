@@ -43,7 +43,7 @@ fn follow_includes_services_added_later() {
 
     let mut follow = cluster.ctl_command("m1", &["stack", "logs", "--follow", "shop"]);
     let mut follow = follow.stdout(Stdio::piped()).spawn().expect("failed to spawn swarmctl");
-    let lines = BufReader::new(follow.stdout.take().expect("piped")).lines();
+    let lines = BufReader::new(follow.stdout.take().expect("stream should be piped")).lines();
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
     let mut output: Vec<String> =

@@ -28,8 +28,8 @@ fn private_userns_supports_ports_health_checks_and_net_admin() {
     let page = || get(&cluster.address("m1"), 8080);
     assert_eq!(eventually("the service responds", page), "mine\n");
     // The container survives a daemon restart, and the new daemon resumes its health check.
-    cluster.lab().kill("m1").expect("kill");
-    cluster.lab().start("m1").expect("start");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
+    cluster.lab().start("m1").expect("failed to start daemon");
     eventually("the daemon has restarted", || match cluster.ctl("m1", &["node", "ls"]).code {
         Some(0) => Ok(()),
         _ => Err(String::new()),

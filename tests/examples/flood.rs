@@ -13,7 +13,7 @@ const MAX_GROWTH_MB: f64 = 50.0;
 const MAX_LATENCY: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const WORKERS: [&str; 2] = ["w1", "w2"];
-/// An agent logs this each time it starts a session.
+/// Message that an agent logs each time it starts a session.
 const SESSION_STARTED: &str = "session opened";
 
 fn main() -> ExitCode {
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         std::thread::sleep(SAMPLE_INTERVAL);
     }
     drop((viewer, flood));
-    // A worker that has lost its session shows up in the count only when it has a new one.
+    // A lost session is counted only after the worker opens a new one, so nodes that are down are counted too.
     let nodes = cluster.ctl("m1", &["node", "ls", "--format", "{{.Status}}"]).ok();
     let down = nodes.lines().filter(|status| *status != "Ready").count();
     let lost = session_count(&cluster) - sessions + down;

@@ -20,8 +20,9 @@ const CONFIG: &str = "user www-data; worker_processes 1; daemon off; error_log /
 
 fn main() {
     let mut args = std::env::args().skip(1);
-    let updates: usize = args.next().and_then(|arg| arg.parse().ok()).expect("UPDATES ARCHIVE");
-    let archive = args.next().expect("UPDATES ARCHIVE");
+    let updates: usize =
+        args.next().and_then(|arg| arg.parse().ok()).expect("usage: rolling UPDATES ARCHIVE");
+    let archive = args.next().expect("usage: rolling UPDATES ARCHIVE");
     let cluster = Cluster::with_busybox(3, 1);
     cluster.ctl("m1", &["image", "load", "-q", "-i", &archive]).ok();
     let client = start(&cluster);
@@ -95,13 +96,13 @@ fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
         || cluster.task_hosts("m1", &name).iter().filter(|host| *host != "w1").count();
     assert!(on_other_nodes() < tasks, "the worker should have tasks");
     let start = Instant::now();
-    cluster.lab().cut("w1").expect("cut");
+    cluster.lab().cut("w1").expect("failed to partition node");
     eventually("all tasks are running on other nodes", || match on_other_nodes() {
         count if count == tasks => Ok(()),
         count => Err(format!("{count} of {tasks}")),
     });
     let elapsed = start.elapsed().as_secs_f64();
-    cluster.lab().heal("w1").expect("heal");
+    cluster.lab().heal("w1").expect("failed to heal partition");
     cluster.ctl("m1", &["service", "rm", &name]).ok();
     let ready = ["node", "ls", "--filter", "name=w1", "--format", "{{.Status}}"];
     eventually("the worker is ready again", || match cluster.ctl("m1", &ready).ok().as_str() {

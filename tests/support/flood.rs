@@ -33,12 +33,13 @@ use crate::wait::eventually;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Time for which a stream is held open before it is reopened.
 const HOLD_TIME: Duration = Duration::from_secs(5);
-/// Incomplete anonymous requests, and the connections that carry them.
+/// Number of incomplete anonymous requests.
 const ANONYMOUS_REQUESTS: usize = 1000;
+/// Number of connections that carry the anonymous requests.
 const ANONYMOUS_CONNECTIONS: usize = 50;
-/// Streams that a viewer or a user of the read-only socket tries to hold.
+/// Number of streams that a viewer or a client of the read-only socket tries to keep open.
 const STREAMS: usize = 800;
-/// Tasks that send one request after another.
+/// Number of tasks that send requests in a loop.
 const POLLERS: usize = 16;
 
 impl Cluster {
@@ -69,7 +70,7 @@ pub struct Responses {
 }
 
 impl Responses {
-    /// Returns the number of all responses.
+    /// Returns the total number of responses.
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }

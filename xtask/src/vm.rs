@@ -26,10 +26,8 @@ const ARCHITECTURE: &str = "x86_64";
 const SMOKE_SUITE: &str = "smoke";
 const FULL_SUITES: [&str; 4] = ["limits", "delegation", "security", "engine"];
 
-/// Runs the named suites, or all but the smoke test if none is named.
-///
-/// # Errors
-/// A suite is unknown, the VM cannot be built or times out, or a check fails.
+/// Runs the named suites, or all except the smoke test if `names` is empty. Fails if a suite is unknown, the VM cannot
+/// be built or times out, or a check fails.
 pub fn run(names: &[String]) -> Result<()> {
     if std::env::consts::ARCH != ARCHITECTURE {
         bail!("the test VM is supported only on {ARCHITECTURE}");
@@ -77,7 +75,7 @@ fn run_suites(suites: &[&str]) -> Result<()> {
 
 /// Builds the engine's test binary and returns its path.
 fn build_engine_tests() -> Result<String> {
-    // `--workspace` selects the same features as `cargo xtask test`, so nothing is compiled twice.
+    // `--workspace` selects the same features as `cargo xtask test`, which avoids recompilation.
     let args = ["test", "--locked", "--workspace", "--test", "engine", "--no-run"];
     let output = process::capture(cargo().args(args).args(["--message-format", "json"]))?;
     let messages = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -70,8 +70,8 @@ pub struct Dependency {
 pub struct Metadata {
     pub packages: Vec<Package>,
     pub target: PathBuf,
-    /// Sorted names of the binaries installed on a host, which are the binaries of the default members under `crates/`.
-    /// Both the packages and the test VM use this list.
+    /// Sorted names of the binaries installed on a host: the binaries of the default members under `crates/`. Used for
+    /// packaging and for the test VM.
     pub binaries: Vec<String>,
 }
 

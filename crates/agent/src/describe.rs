@@ -73,6 +73,7 @@ impl NodeInfo {
         Self { certificate_names, ..self }
     }
 
+    /// Returns the configured hostname, or the kernel's hostname if none is configured.
     pub fn hostname(&self) -> String {
         self.hostname.clone().unwrap_or_else(kernel_hostname)
     }
@@ -88,6 +89,7 @@ impl NodeInfo {
         current
     }
 
+    /// Returns the current node description. The TLS and network fields are left unset.
     pub fn describe(&self) -> NodeDescription {
         NodeDescription {
             hostname: self.hostname(),

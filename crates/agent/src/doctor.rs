@@ -1,4 +1,4 @@
-//! Network diagnostics for this node and its peers. Each finding has a subject, a problem description and a remedy.
+//! Network diagnostics for this node and its peers. Each finding has a subject, a problem description and a suggested fix.
 //!
 //! Failed checks are run a second time, because many problems are transient while tasks start and stop.
 //!

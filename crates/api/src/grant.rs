@@ -44,7 +44,7 @@ pub enum Grant {
 }
 
 impl Grant {
-    /// Whether a service that has `self` may keep `other` in an operator's update.
+    /// Returns whether the existing grant `self` permits `other` in an operator's update.
     pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::HostAccess(_), _) => false,
@@ -140,8 +140,8 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
     })
 }
 
-/// Returns the first admin-only setting of a secret. Templates read only the secrets and
-/// configs of the task that mounts them, so there is none.
+/// Returns the first admin-only setting of a secret. Always returns `None`, because templates can read only the secrets
+/// and configs of the task that mounts them.
 pub fn restricted_secret_setting(spec: &SecretSpec) -> Option<String> {
     let SecretSpec { annotations, data: _, template_driver: _ } = spec;
     allow_annotations(annotations.as_ref());
@@ -220,7 +220,7 @@ fn schedule_grant(schedule: &Schedule) -> Option<Grant> {
     }
 }
 
-/// The managers check that the stack owns the name and that the labels keep it in the stack.
+/// Allows any annotations. The managers check that the stack owns the name and that the labels keep the object in the stack.
 fn allow_annotations(annotations: Option<&Annotations>) {
     annotations.into_iter().for_each(|Annotations { name: _, labels: _ }| {});
 }

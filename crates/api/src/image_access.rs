@@ -9,7 +9,7 @@ const DOCKER_HUB: &str = "docker.io";
 /// Characters that end a stack's prefix in a repository name. Compose names built images `STACK-SERVICE`.
 const SEPARATORS: [char; 3] = ['/', '_', '-'];
 
-/// The parts of the cluster state that the rule depends on.
+/// Image access policy, with the cluster state that it depends on.
 pub struct ImageRule<'a> {
     /// Names of the cluster registry, the canonical one first. Empty if there is none.
     pub registry_hosts: &'a [String],
@@ -18,7 +18,7 @@ pub struct ImageRule<'a> {
 }
 
 impl ImageRule<'_> {
-    /// Returns the sources from which the services of `client` may get `image`.
+    /// Returns the sources from which the client's services may fetch `image`.
     pub fn access(&self, client: &ApiClient, image: &ImageRef) -> ImageAccess {
         if client.role() == ClientRole::Admin {
             ImageAccess::Any
@@ -66,7 +66,7 @@ impl ImageRule<'_> {
     }
 }
 
-/// Returns the name under which nodes store an image of Docker Hub.
+/// Returns the name under which nodes store a Docker Hub image.
 fn hub_name(image: &ImageRef) -> &str {
     image.path.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(&image.path)
 }
@@ -78,7 +78,7 @@ pub fn is_valid_pattern(pattern: &str) -> bool {
 }
 
 impl Service {
-    /// Returns the sources from which the service's tasks may get `image`.
+    /// Returns the sources from which the service's tasks may fetch `image`.
     pub fn access_to(&self, image: &str) -> ImageAccess {
         let Some(stored) = self.image_access.get(image) else { return ImageAccess::Any };
         ImageAccess::try_from(*stored).unwrap_or(ImageAccess::Registry)

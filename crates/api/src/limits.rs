@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// Maximum encoded size of the spec of any object, including its labels and data.
+/// Maximum encoded size of an object's spec, including its labels and data, in bytes.
 pub const OBJECT_BYTES: usize = 1 << 20;
 /// Maximum length of an error message in an API response, in bytes.
 pub const ERROR_BYTES: usize = 4 << 10;
@@ -10,7 +10,7 @@ pub const ERROR_BYTES: usize = 4 << 10;
 pub const SECRET_BYTES: usize = 500 << 10;
 /// Exclusive upper bound on the size of a config, in bytes.
 pub const CONFIG_BYTES: usize = 1000 << 10;
-/// Maximum total bytes of the secrets and configs of one task. Each reference is a copy in the memory of the node.
+/// Maximum total size of a task's secrets and configs, in bytes. The node keeps a copy in memory for each reference.
 pub const TASK_FILE_BYTES: usize = 16 << 20;
 /// Maximum number of replicas of a service. A larger value exceeds the capacity of any cluster and is probably a typo.
 pub const REPLICAS: u64 = 1_000_000;

@@ -2,7 +2,7 @@
 
 use crate::{StackQuota, StackQuotaStatus, size};
 
-/// The value of a limit that never applies.
+/// Limit value that means unlimited.
 pub const UNLIMITED: u64 = u64::MAX;
 
 const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
@@ -26,7 +26,7 @@ impl Resource {
     /// All resources, in display order.
     pub const ALL: [Self; 5] = [Self::Replicas, Self::Cpu, Self::Memory, Self::Objects, Self::Size];
 
-    /// The name in flags, errors and metrics.
+    /// Returns the name used in flags, errors and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Replicas => "replicas",
@@ -37,7 +37,7 @@ impl Resource {
         }
     }
 
-    /// The limit that applies unless an admin has configured one.
+    /// Returns the default limit, which applies unless an admin has configured one.
     pub fn default_limit(self) -> u64 {
         match self {
             Self::Replicas | Self::Objects => 500,
@@ -89,7 +89,7 @@ impl StackQuota {
         }
     }
 
-    /// Takes the unset values from `fallback`.
+    /// Returns this quota with its unset values taken from `fallback`.
     pub fn or(&self, fallback: &Self) -> Self {
         Self::from_fn(|resource| self.get(resource).or(fallback.get(resource)))
     }

@@ -18,7 +18,7 @@ pub fn namespace(annotations: Option<&Annotations>) -> &str {
     stack.map_or("", String::as_str)
 }
 
-/// Whether these labels mark a system object, which only admins may change or use.
+/// Returns whether the labels mark a system object, which only admins may modify or use.
 pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
     labels.is_some_and(|labels| labels.contains_key(REGISTRY_LABEL))
 }

@@ -20,9 +20,9 @@ use self::syntax::Template;
 
 /// Template driver name of templated configs and secrets.
 pub const DRIVER: &str = "golang";
-/// Bytes that the placeholders of one task may read, compare and print in total.
+/// Maximum total number of bytes that a task's placeholders may read, compare and print.
 const TASK_BUDGET: usize = 4 << 20;
-/// The share of that budget for the hostname, which managers also expand for every task.
+/// Share of the task budget for the hostname, in bytes. Managers also expand the hostname of every task.
 const HOSTNAME_BUDGET: usize = 64 << 10;
 
 /// Values available to template placeholders.

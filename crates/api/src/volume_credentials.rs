@@ -1,7 +1,8 @@
 //! Redacts credentials in volume options (`o=username=…,password=…`) for callers that are not admins.
 //!
-//! File systems differ in how they name and escape credentials. A value is therefore shown only if all of it is known to be
-//! harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore`] reverses this when a spec is written back.
+//! Filesystems differ in how they name and escape credentials. A value is therefore shown only if all of it is known to
+//! be harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore`] reverses this when a spec is written
+//! back.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ const PUBLIC_OPTIONS: &str = "\
     mode nfsvers noatime nodev nodiratime noexec nolock nosuid nr_inodes port proto rbind relatime \
     retrans ro rsize rw size soft strictatime suid sync tcp timeo udp uid vers wsize";
 
-/// A spec contains [`REDACTED`], and the stored service has no matching mount.
+/// Error returned when a spec contains [`REDACTED`] and the stored service has no matching mount.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the volume options of the mount at {target} contain {REDACTED}: leave the mount unchanged, or \

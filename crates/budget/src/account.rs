@@ -19,9 +19,9 @@ use crate::exceeded::{Exceeded, Rejections, Resource};
 use crate::runtimes::{Handles, Runtimes};
 use crate::tier::{Limits, Pool, SHARED_BYTES, SHARED_REQUESTS, SharedLimit, Tier};
 
-/// Tasks of one CPU-limited caller that may be runnable at the same time.
+/// Maximum number of concurrently runnable tasks for one CPU-limited caller.
 const RUNNABLE_TASKS: usize = 2;
-/// Unused accounts are removed when the table has doubled, but not below this size.
+/// Minimum table size at which unused accounts are removed. The table is swept each time it doubles.
 const MIN_SWEEP_SIZE: usize = 256;
 
 type Counter = Arc<AtomicUsize>;
@@ -113,7 +113,7 @@ impl Budgets {
         self.0.handles.get(pool)
     }
 
-    /// Returns the counters for the metric.
+    /// Returns the rejection counters, which are exported as a metric.
     pub fn rejections(&self) -> &Rejections {
         &self.0.rejections
     }
@@ -132,12 +132,12 @@ pub struct Account {
 }
 
 impl Account {
-    /// Returns the owner.
+    /// Returns the caller that owns this account.
     pub fn caller(&self) -> &Caller {
         &self.state.caller
     }
 
-    /// Returns the limits of the owner's tier.
+    /// Returns the limits of the caller's tier.
     pub fn limits(&self) -> Limits {
         self.caller().tier.limits()
     }
@@ -167,7 +167,7 @@ impl Account {
         )
     }
 
-    /// Reserves memory that is held for a request, until the result is dropped.
+    /// Reserves `bytes` of request memory until the reservation is dropped. Fails if the caller's limit would be exceeded.
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         let max = self.limits().request_bytes;
         self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(
@@ -196,7 +196,8 @@ impl Account {
         Err(self.exceeded(Resource::ResponseBytes, limit))
     }
 
-    /// Adds `amount` to the caller's counter and its tier's. The error is the limit that applies to the caller now.
+    /// Adds `amount` to the counters of the caller and its tier. On failure, returns the limit that currently applies to
+    /// the caller.
     fn try_acquire(
         &self,
         counter: fn(&Usage) -> &Counter,
@@ -212,13 +213,13 @@ impl Account {
         let per_caller = counter(&self.state.usage).clone();
         let add = |counter: &Counter| counter.fetch_add(amount, Relaxed).saturating_add(amount);
         let (used, used_by_all) = (add(&per_caller), shared.as_ref().map_or(0, add));
-        // Dropping it undoes the additions.
+        // Dropping the reservation undoes the additions.
         let reservation = Reservation { _account: self.clone(), per_caller, shared, amount };
         let max = if used_by_all > shared_limit.total { shared_limit.guaranteed } else { max };
         if used <= max { Ok(reservation) } else { Err(max) }
     }
 
-    /// Creates the error and counts it.
+    /// Creates an [`Exceeded`] error and records the rejection.
     pub(crate) fn exceeded(&self, resource: Resource, limit: String) -> Exceeded {
         self.budgets.0.rejections.record(self.caller().tier.name(), resource);
         Exceeded { caller: self.caller().to_string(), resource, limit }
@@ -230,7 +231,7 @@ impl Account {
         }
     }
 
-    /// Returns how long the caller's tasks must be delayed to stay within the CPU budget.
+    /// Returns the delay that keeps the caller's tasks within the CPU budget, if any.
     pub(crate) fn throttle_delay(&self) -> Option<Duration> {
         self.state.cpu.as_ref()?.lock().throttle_delay(Instant::now())
     }
@@ -247,7 +248,7 @@ impl fmt::Debug for Account {
     }
 }
 
-/// A part of a budget. Dropping it releases that part.
+/// A reserved share of a budget, released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     /// Keeps the account in the table.

@@ -7,12 +7,13 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::tier::Tier;
 
-/// Names the original caller of a forwarded request. Only current managers are trusted to set it.
+/// Header that identifies the original caller of a forwarded request. Only current managers are trusted to set it.
 pub const CALLER_HEADER: &str = "swarm-budget-caller";
 /// Bits of an IPv6 address that identify a host within its network.
 const IPV6_HOST_BITS: u32 = 64;
 
-/// Returns the key by which an address is counted: one host can use every address of its IPv6 network.
+/// Returns the accounting key for an address. IPv6 addresses are truncated to /64, because one host can use every
+/// address in its network.
 pub fn origin(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(((u128::from(v6) >> IPV6_HOST_BITS) << IPV6_HOST_BITS).into()),
@@ -20,12 +21,12 @@ pub fn origin(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The owner of a budget. Equal values share one.
+/// Owner of a budget. Equal callers share the same budget.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Caller {
-    /// Selects the limits.
+    /// Tier that determines the limits.
     pub tier: Tier,
-    /// Appears in error messages, for example `client ci`.
+    /// Name used in error messages, such as `client ci`.
     pub name: String,
 }
 
@@ -35,7 +36,7 @@ impl Caller {
         Self { tier, name: name.into() }
     }
 
-    /// Creates a caller that is known only by its address.
+    /// Creates a caller that is identified only by its address.
     pub fn from_address(tier: Tier, address: IpAddr) -> Self {
         Self::new(tier, format!("address {}", origin(address)))
     }
@@ -49,8 +50,8 @@ impl Caller {
         }
     }
 
-    /// Parses [`CALLER_HEADER`] of a request from manager `node_id`. Names such as that of a socket are unique only per node,
-    /// so the result includes the manager.
+    /// Parses the [`CALLER_HEADER`] of a request from manager `node_id`. Some names, such as socket names, are unique
+    /// only per node, so the result includes the manager's ID.
     pub fn from_header(value: &HeaderValue, node_id: &str) -> Option<Self> {
         let (tier, name) = value.to_str().ok()?.split_once(' ')?;
         let tier = Tier::ALL.into_iter().find(|candidate| candidate.name() == tier)?;

@@ -1,4 +1,4 @@
-//! The error for an exceeded budget, and the counters behind the metric.
+//! Error type and rejection counters for exceeded budgets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Resource {
     }
 }
 
-/// A caller exceeded its budget. Becomes `RESOURCE_EXHAUSTED` in gRPC and 429 in HTTP.
+/// Error returned when a caller exceeds its budget. Maps to `RESOURCE_EXHAUSTED` in gRPC and 429 in HTTP.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{caller} exceeded its budget: {limit}")]
 pub struct Exceeded {
@@ -45,7 +45,7 @@ pub struct Exceeded {
     pub caller: String,
     /// The resource that ran out.
     pub resource: Resource,
-    /// Describes the limit.
+    /// Description of the limit.
     pub limit: String,
 }
 

@@ -18,13 +18,13 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Wire protocol, which determines message framing and error reporting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// Length-prefixed messages. Only the latest message of a stream counts.
+    /// Length-prefixed messages. Only the latest message of a stream is charged to the budget.
     Grpc,
-    /// One message.
+    /// Plain HTTP. The whole body is a single message.
     Http,
 }
 
-/// An admitted request. Its two bodies share it; it is released when both are dropped.
+/// An admitted request, shared by the request and response bodies. Released when both are dropped.
 struct Admitted {
     account: Account,
     protocol: Protocol,
@@ -61,7 +61,7 @@ impl Account {
         let response = self.scope(self.enter(|| Box::pin(handler(request)))).await;
         let error = admitted.error.lock().take();
         match error {
-            // The handler would report it as a malformed request.
+            // The handler would report the aborted body as a malformed request.
             Some(exceeded) => Err(exceeded),
             None => Ok(response.map(|body| ResponseBody::new(body, admitted))),
         }

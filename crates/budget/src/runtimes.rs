@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::tier::Pool;
 
-/// Owns the pools. Drop it outside of any runtime, after the listeners have stopped.
+/// Owner of the API thread pools. Must be dropped outside of any runtime, after the listeners have stopped.
 #[derive(Debug)]
 pub struct Runtimes {
     admin: Runtime,

@@ -74,13 +74,13 @@ impl Account {
         async move { task.await.ok() }
     }
 
-    /// Polls `future` in the surrounding task, but as work of this caller.
+    /// Polls `future` in the surrounding task and attributes it to this caller.
     pub(crate) async fn scope<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| self.enter(|| future.as_mut().poll(cx))).await
     }
 
-    /// Runs `work` as work of this caller.
+    /// Runs `work` with this account as [`current`] and charges the CPU time to it.
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let start = self.run_slots().map(|_| uncharged_cpu_time());
         let _scope = Scope { account: self, outer: CURRENT.replace(Some(self.clone())), start };

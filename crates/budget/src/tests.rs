@@ -180,7 +180,7 @@ fn blocked_api_threads_do_not_block_nodes() {
     let budgets = Budgets::new(&runtimes, cluster.handle().clone());
     let deadline = Duration::from_secs(60);
     let mut releases = Vec::new();
-    // Each tier is still served after all less trusted ones have blocked every thread of their pools.
+    // Each tier is still served after the less trusted tiers have blocked every thread in their pools.
     for tier in [Tier::Anonymous, Tier::ReadOnly, Tier::Admin, Tier::Worker] {
         let served = account(&budgets, tier, "probe").run(async {});
         let served = cluster.block_on(async { tokio::time::timeout(deadline, served).await });

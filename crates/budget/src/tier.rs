@@ -52,7 +52,7 @@ pub struct Limits {
     pub request_bytes: usize,
     /// Bytes of responses that the caller has not read yet. One response may be larger.
     pub response_bytes: usize,
-    /// Time in which a request body must arrive completely.
+    /// Timeout for receiving the complete request body.
     pub body_timeout: Option<Duration>,
     /// Sustained CPU use in percent of one core; `None` if CPU time is not limited.
     pub cpu_percent: Option<u32>,
@@ -91,7 +91,7 @@ const OPERATOR: Limits = Limits {
     cpu_burst: Duration::from_secs(60),
 };
 
-/// A newly promoted manager counts as a worker for a moment, so a Raft message must fit.
+/// A newly promoted manager is briefly treated as a worker, so the limits must accommodate a Raft message.
 const WORKER: Limits = Limits {
     requests: 4096,
     message_bytes: 32 * MIB,
@@ -113,7 +113,7 @@ const UNLIMITED: Limits = Limits {
 /// A limit that all callers of an unauthenticated tier share, because one attacker may have many addresses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SharedLimit {
-    /// For all callers together.
+    /// Limit for all callers combined.
     pub total: usize,
     /// Available to each caller even if the total is reached. Listeners limit the number of connected callers.
     pub guaranteed: usize,

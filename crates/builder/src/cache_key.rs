@@ -15,11 +15,13 @@ impl CacheKey {
         Self(Context::new(&SHA256)).with(VERSION).with(kind)
     }
 
+    /// Adds a part and returns the key, for chaining.
     pub fn with(mut self, part: impl AsRef<[u8]>) -> Self {
         self.add(part);
         self
     }
 
+    /// Adds a list of parts, prefixed with its length.
     pub fn with_all(self, parts: &[String]) -> Self {
         let count = parts.len().to_le_bytes();
         parts.iter().fold(self.with(count), Self::with)
@@ -31,6 +33,7 @@ impl CacheKey {
         self.0.update(part);
     }
 
+    /// Returns the hex-encoded digest.
     pub fn finish(self) -> String {
         hex::encode(self.0.finish())
     }

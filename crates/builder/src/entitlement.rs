@@ -11,7 +11,7 @@ pub enum Entitlement {
     NetworkHost,
 }
 
-/// The client granted an entitlement that this builder does not implement.
+/// Error returned when the client grants an entitlement that this builder does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("entitlement {0:?} is not supported; supported entitlements: network.host")]
 pub struct UnsupportedEntitlement(String);

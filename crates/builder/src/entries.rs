@@ -53,6 +53,7 @@ pub struct Entries {
     tree: Tree,
     /// Owner override for new files.
     pub owner: Option<(u32, u32)>,
+    /// Mode override for copied files.
     pub mode: Option<u32>,
     /// Exclude patterns, relative to each source.
     pub exclude: Ignore,

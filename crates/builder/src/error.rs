@@ -7,6 +7,7 @@ use swarm_standalone::ContainersError;
 
 use crate::entitlement::Entitlement;
 
+/// Error returned when a build fails.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     #[error(transparent)]

@@ -47,6 +47,7 @@ impl<'a> Repository<'a> {
             || (is_remote && path.ends_with(".git"))
     }
 
+    /// Parses `URL#REF:DIR`. Fails for SSH URLs, query strings, and directories outside the repository.
     pub fn parse(text: &'a str) -> Result<Self> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (reference, dir) = fragment.split_once(':').unwrap_or((fragment, ""));

@@ -54,6 +54,7 @@ pub struct Request {
     pub entitlements: Vec<Entitlement>,
     pub resources: Resources,
     pub ulimits: Vec<Ulimit>,
+    /// Size of `/dev/shm` in `RUN` containers, in bytes.
     pub shm_size: Option<u64>,
     /// Reports the events of all stages as they occur, rather than one stage at a time.
     pub interleave_events: bool,

@@ -21,6 +21,7 @@ pub struct Usage {
     pub is_cache_mount: bool,
     /// The instruction, or the ID of the cache mount.
     pub description: String,
+    /// Disk usage in bytes.
     pub size: u64,
     /// Whether an image also references the layer, so that pruning it frees no space.
     pub is_shared: bool,

@@ -14,6 +14,7 @@ use tonic::{Code, Status};
 
 use crate::proto::{Any, rpc};
 
+/// Error returned to a BuildKit client.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildkitError {
     #[error("{}", error_message(.0))]

@@ -17,11 +17,12 @@ const MAX_RESULTS: usize = 64;
 /// The result returned by the client: one image per platform, no images, or an error.
 pub type JobResult = Result<Vec<BuildResult>, rpc::Status>;
 
+/// A build started by a client's `Solve` call.
 pub struct Job {
     pub id: String,
     /// ID of the client's session.
     pub session: String,
-    /// Granted by the control request, and applied to every build of the gateway.
+    /// Entitlements granted by the control request, which apply to every gateway build.
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
     /// Canceled when the client stops waiting for the build.

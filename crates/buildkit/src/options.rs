@@ -68,6 +68,7 @@ pub enum Source {
 }
 
 impl Options {
+    /// Parses the frontend options. Fails if an option is invalid or unsupported.
     pub fn parse(attrs: HashMap<String, String>) -> Result<Self> {
         let mut options = Self { file: "Dockerfile".to_owned(), ..Self::default() };
         options.request.interleave_events = true;

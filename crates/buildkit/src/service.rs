@@ -12,6 +12,7 @@ use crate::session::Session;
 /// Callback that receives the ID and repository name of each tagged image.
 pub type TagCallback = Box<dyn Fn(&str, &str) + Send + Sync>;
 
+/// Shared state of the BuildKit API server.
 pub struct Service {
     pub builder: Builder,
     pub on_tag: TagCallback,

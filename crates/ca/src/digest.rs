@@ -28,7 +28,7 @@ fn base36(bytes: &[u8]) -> String {
         // Long division of the number by 36; the remainder is the next digit.
         let remainder = number.iter_mut().fold(0u32, |carry, byte| {
             let value = carry * 256 + u32::from(*byte);
-            // The quotient fits in a byte because `rest` is less than 36.
+            // The quotient fits in a byte because `carry` is less than 36.
             *byte = (value / 36) as u8;
             value % 36
         });

@@ -46,7 +46,7 @@ const PLACEHOLDER_URI: &str = "http://localhost";
 /// detecting broken ones.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// The service that carries requests to the daemon.
+/// Tower service that carries requests to the daemon.
 pub type Transport = BoxCloneSyncService<Request<Body>, Response<Body>, Error>;
 
 /// A client for one daemon. Clones share the connection.

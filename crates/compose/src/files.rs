@@ -38,7 +38,7 @@ impl LoadContext {
         Self { base: "/".into(), env: BTreeMap::new(), is_isolated: true }
     }
 
-    /// Fails if the sources must not depend on the files or directories of this machine.
+    /// Checks that the sources may access local files. Fails with `PermissionDenied` if the context is isolated.
     pub fn check_access(&self) -> io::Result<()> {
         if self.is_isolated {
             let message = "local files are not available in an isolated deployment";

@@ -22,6 +22,7 @@ pub struct Node {
     pub merge_mode: MergeMode,
 }
 
+/// A YAML value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     Null,
@@ -47,6 +48,7 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Creates an entry that uses the position of `node` as the key position.
     pub fn new(key: impl Into<String>, node: Node) -> Self {
         Self { key: key.into(), position: node.position.clone(), node }
     }
@@ -71,6 +73,7 @@ impl Node {
         self.value == Value::Null
     }
 
+    /// Returns the scalar text, or `None` if this node is not a scalar.
     pub fn scalar(&self) -> Option<&str> {
         match &self.value {
             Value::Scalar(scalar) => Some(&scalar.text),

@@ -114,6 +114,7 @@ pub struct StackBuild {
     pub labels: BTreeMap<String, String>,
     /// Target platforms. Defaults to the platform of the building node if empty.
     pub platforms: Vec<String>,
+    /// Network mode for `RUN` instructions.
     pub network: String,
     /// Privileges granted to the Dockerfile, such as `network.host`.
     pub entitlements: Vec<String>,

@@ -58,10 +58,12 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns the scalar text. Fails if the value is not a scalar.
     pub fn str(&self) -> Result<&'a str, Diagnostic> {
         self.node.scalar().ok_or_else(|| self.type_error("a string"))
     }
 
+    /// Owned version of [`Self::str`].
     pub fn text(&self) -> Result<String, Diagnostic> {
         self.str().map(str::to_owned)
     }
@@ -84,6 +86,7 @@ impl<'a> View<'a> {
             .collect()
     }
 
+    /// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`, ignoring case.
     pub fn boolean(&self) -> Result<bool, Diagnostic> {
         match self.str()?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "y" | "on" => Ok(true),
@@ -143,6 +146,7 @@ impl<'a> View<'a> {
         selected.ok_or_else(|| self.error(format!("must be one of {}, not \"{text}\"", names())))
     }
 
+    /// Creates an error stating that the value must be `kind`, such as `a list`.
     pub fn type_error(&self, kind: &str) -> Diagnostic {
         self.error(format!("must be {kind}, not {}", self.node.kind()))
     }
@@ -175,6 +179,7 @@ pub fn join_path(path: &str, key: &str) -> String {
     if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
+/// Creates a diagnostic at the position of `node`.
 pub fn error_at(node: &Node, path: &str, message: impl Display) -> Diagnostic {
     Diagnostic {
         position: Some(node.position.clone()),

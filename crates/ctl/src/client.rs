@@ -40,6 +40,7 @@ impl Deref for Client {
     }
 }
 
+/// Checks that a daemon is listening on the Unix socket at `path`. `host` is the address to use in error messages.
 async fn probe_socket(path: &Path, host: &str) -> Result<()> {
     match UnixStream::connect(path).await {
         Ok(_) => Ok(()),
@@ -119,7 +120,8 @@ impl Client {
         self.daemon.call(method, attempt).await.map_err(|error| self.convert_error(error))
     }
 
-    /// Converts a failed call's status to a user-facing error, which reports if this node is not a manager.
+    /// Converts the status of a failed call to a user-facing error. If this node is not a manager, the error includes
+    /// that reason.
     pub async fn explain(&self, status: Status) -> Error {
         self.convert_error(self.daemon.classify_error(status).await)
     }

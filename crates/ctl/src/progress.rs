@@ -42,18 +42,18 @@ pub struct WaitTarget {
 }
 
 impl WaitTarget {
-    /// Waits for the tasks to converge and remain stable.
+    /// Creates a target that must converge and remain stable.
     pub fn converge(service_id: &str, name: &str) -> Self {
         let (service_id, name) = (service_id.to_owned(), name.to_owned());
         WaitTarget { service_id, name, rolling_back: false, verify: true }
     }
 
-    /// Waits for the tasks of an unchanged service to be running, without verifying stability.
+    /// Creates a target for an unchanged service, which only needs its tasks to be running. Stability is not verified.
     pub fn running(service_id: &str, name: &str) -> Self {
         WaitTarget { verify: false, ..Self::converge(service_id, name) }
     }
 
-    /// Waits for a user-requested rollback to complete.
+    /// Creates a target for a user-requested rollback.
     pub fn roll_back(service_id: &str, name: &str) -> Self {
         WaitTarget { rolling_back: true, ..Self::converge(service_id, name) }
     }

@@ -75,7 +75,7 @@ fn seconds(sample: &UsageSample) -> i64 {
 }
 
 impl Usage {
-    /// Returns the table cells for the node or service `id` in `all`.
+    /// Returns the table cells for the node or service `id` in `all_series`.
     pub fn cells(&self, all_series: &[UsageSeries], id: &str) -> Value {
         let samples = all_series
             .iter()

@@ -87,6 +87,7 @@ async fn exchange(query: Vec<u8>, server: Upstream) -> (Upstream, std::io::Resul
     (server, reply)
 }
 
+/// Returns whether `reply` is `SERVFAIL` or `REFUSED`, in which case the next server is tried.
 fn is_failure(reply: &[u8]) -> bool {
     let code = reply[3] & 0x0f;
     code == ResponseCode::ServFail.low() || code == ResponseCode::Refused.low()

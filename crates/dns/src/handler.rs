@@ -134,6 +134,7 @@ impl From<Vec<Record>> for Resolved {
     }
 }
 
+/// Resolves `request` from the local zones. Returns `None` if the query must be forwarded.
 fn resolve(
     request: &Message,
     zones: &[Arc<Zone>],

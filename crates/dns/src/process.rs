@@ -271,6 +271,7 @@ impl Process {
         id
     }
 
+    /// Unregisters a control connection.
     pub fn remove_connection(&self, id: u64) {
         self.connections.lock().open.remove(&id);
     }

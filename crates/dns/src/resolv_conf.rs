@@ -26,9 +26,11 @@ pub struct ResolvConf {
 /// User-specified DNS settings that override the host configuration for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsOverrides {
+    /// IP addresses of the name servers. Invalid addresses are ignored.
     pub nameservers: Vec<String>,
     /// Search domains. A single `.` disables the search list.
     pub search: Vec<String>,
+    /// Options for the libc resolver.
     pub options: Vec<String>,
 }
 

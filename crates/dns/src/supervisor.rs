@@ -64,6 +64,7 @@ impl Supervisor {
         self.with_state(move |state| state.change_zone(&network, change)).await
     }
 
+    /// Removes the zone for a network.
     pub async fn remove_zone(&self, network: &str) -> io::Result<()> {
         let network = network.to_owned();
         self.with_state(move |state| state.remove_zone(&network)).await
@@ -86,6 +87,7 @@ impl Supervisor {
         self.with_state(move |state| state.update(&name, spec)).await
     }
 
+    /// Sets the sockets of a task's worker. Has no effect if the task has been removed.
     pub async fn set_sockets(
         &self,
         task: &str,

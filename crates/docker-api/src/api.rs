@@ -147,7 +147,7 @@ impl Api {
     }
 
     /// Returns the client for the daemon's other gRPC services (node, images, volumes, logs, watch). Convert its errors
-    /// with [`Api::explain`].
+    /// with [`Api::convert_status`].
     pub fn client(&self) -> &Client {
         &self.client
     }

@@ -28,7 +28,7 @@ use crate::api::Api;
 use crate::query::Query;
 use crate::user::User;
 
-/// Lets a handler amend the audit event of its request. As an extractor it never fails.
+/// Handle that lets a handler amend its request's audit event. Extraction never fails.
 #[derive(Debug, Clone, Default)]
 pub struct Audit(Arc<Mutex<Amendments>>);
 
@@ -44,7 +44,7 @@ impl Audit {
         self.0.lock().object = Some(object);
     }
 
-    /// Sets the object to several of one `kind`. Has no effect if `names` is empty.
+    /// Sets the object to a list of `names` of the same `kind`. Has no effect if `names` is empty.
     pub fn set_objects(&self, kind: &str, names: &[String]) {
         if !names.is_empty() {
             self.set_object(format!("{kind} {}", names.join(", ")));
@@ -76,7 +76,7 @@ impl StreamStatus {
     }
 }
 
-/// Response extension: the request passed all authorization layers.
+/// Response extension indicating that the request passed all authorization layers.
 #[derive(Debug, Clone, Copy)]
 struct Handled;
 
@@ -101,7 +101,7 @@ impl Drop for PendingEvent {
     }
 }
 
-/// Middleware that records the request if its route is audited. It must be outside the authorization layers.
+/// Middleware that records requests to audited routes. Must wrap the authorization layers, so that denials are recorded.
 pub async fn audit_request(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let query = Query::from_uri(request.uri()).unwrap_or_default();
     let (method, path) = (request.method(), request.uri().path());
@@ -136,7 +136,8 @@ pub async fn audit_request(State(api): State<Api>, mut request: Request, next: N
     })
 }
 
-/// Marks the responses of handlers. It must be inside the authorization layers: requests that they deny reach no gRPC service.
+/// Marks a response as produced by a handler. Must run inside the authorization layers, so that denied requests, which
+/// never reach a gRPC service, remain unmarked.
 pub async fn mark_handled(mut response: Response) -> Response {
     response.extensions_mut().insert(Handled);
     response
@@ -152,7 +153,7 @@ pub fn record_denial(api: &Api, user: &User, method: &Method, path: &str) {
     }
 }
 
-/// Returns the receiver of the audited calls on a BuildKit connection of `api`'s user.
+/// Returns a callback that records audited BuildKit calls on behalf of `api`'s user.
 pub fn buildkit_auditor(api: Api) -> Auditor {
     Arc::new(move |AuditedCall { action, object, code }| {
         let outcome = match code {
@@ -167,7 +168,8 @@ pub fn buildkit_auditor(api: Api) -> Auditor {
     })
 }
 
-/// Returns the event of a request, without an outcome, and whether a gRPC service records it. `None` if it is not audited.
+/// Builds the audit event for a request, without an outcome, and returns whether recording is delegated to a gRPC
+/// service. Returns `None` if the request is not audited.
 fn event_for_request(
     api: &Api,
     user: Option<&User>,
@@ -190,7 +192,7 @@ fn event_for_request(
     Some((new_event(user, action, object), is_delegated))
 }
 
-/// Resolves IDs before the handler runs, because it may remove or rename the object.
+/// Returns the object's kind and name. IDs are resolved before the handler runs, because it may remove or rename the object.
 fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
     let container = |reference: &str| {
         let state = api.engine().inspect(reference.trim_start_matches('/'));
@@ -217,7 +219,7 @@ fn object_name(api: &Api, object: Object, name: &str, query: &Query) -> String {
     }
 }
 
-/// Returns an event that starts now. The managers fill in the node, and the user name of root on it.
+/// Creates an event with the current time. The managers fill in the node and, for the node's root user, the user name.
 fn new_event(user: Option<&User>, action: &str, object: String) -> AuditEvent {
     let addr =
         user.and_then(|user| user.remote_addr).map(|addr| addr.ip().to_canonical().to_string());

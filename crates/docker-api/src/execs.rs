@@ -1,5 +1,5 @@
-//! Exec instances of the Docker API. An instance is created, started at most once, and retained for a while after it
-//! exits so that clients can retrieve the exit code.
+//! Exec instances of the Docker API. An instance is created, started at most once, and retained for [`RETENTION`] after
+//! it exits so that clients can retrieve the exit code.
 
 use std::collections::HashMap;
 use std::mem;

@@ -25,7 +25,8 @@ pub struct ClientConn<S> {
     pub access: Access,
     /// Authenticated user, if any.
     pub user: Option<User>,
-    /// Budget and thread pool for the connection. If `None`, the connection is served on the current runtime without limits.
+    /// Budget account that the connection is charged to, which also selects its runtime. If `None`, the connection is
+    /// served on the current runtime without limits.
     pub account: Option<Account>,
     /// Whether a request is in progress. A listener at capacity may close idle connections.
     pub is_busy: Arc<AtomicBool>,

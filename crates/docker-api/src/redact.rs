@@ -26,7 +26,7 @@ impl Api {
         !self.is_restricted() || container.owner() == Owner::Task
     }
 
-    /// Denies the request unless [`Api::can_see_details`].
+    /// Returns a 403 error unless [`Api::can_see_details`] is true.
     pub fn check_details(&self, container: &ContainerState) -> Result<()> {
         if self.can_see_details(container) {
             return Ok(());
@@ -52,11 +52,11 @@ pub fn container(inspect: &mut Value) {
     for (pointer, empty) in [
         ("/Path", json!("")),
         ("/Args", json!([])),
-        // Both can quote the command or its output.
+        // The error and health log may contain the command or its output.
         ("/State/Error", json!("")),
         ("/State/Health/Log", json!([])),
-        // Both are stored as the client sent them, so credentials can be under any spelling of a key. The top-level `Mounts`
-        // has no options, and remains.
+        // Mounts and log options are stored as sent by the client, so credentials may appear under any capitalization of
+        // a key. The top-level `Mounts` has no options and is not redacted.
         ("/HostConfig/Mounts", json!([])),
         ("/HostConfig/LogConfig/Config", json!({})),
     ] {

@@ -117,7 +117,8 @@ async fn route(
     }
 }
 
-/// Serves an admitted client until it disconnects. See [`Listener::dup_socket`] for the second handle.
+/// Serves an admitted client until it disconnects. `socket` is a duplicate used to detect a hangup; see
+/// [`Listener::dup_socket`].
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
     socket: Option<UnixStream>,

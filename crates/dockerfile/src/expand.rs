@@ -14,7 +14,7 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Maximum size of an expanded string, in bytes. Without a limit, every line could double the size of a value.
 const MAX_LENGTH: usize = 1 << 20;
-/// Maximum total bytes of the variables that one instruction substitutes.
+/// Maximum total size of the values substituted in one instruction, in bytes.
 const INSTRUCTION_BUDGET: usize = 4 << 20;
 /// Maximum nesting depth of substitutions.
 const MAX_DEPTH: usize = 32;
@@ -23,7 +23,8 @@ const MAX_MATCH_LENGTH: usize = 4096;
 /// Maximum length of a substitution pattern, in bytes.
 const MAX_PATTERN_LENGTH: usize = 256;
 
-/// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally.
+/// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally. Fails on a
+/// syntax error or if a size or nesting limit is exceeded.
 pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
     Budget::default().expand(text, escape, lookup)
 }
@@ -168,7 +169,7 @@ impl Expander<'_> {
             return Err(format!("variable nesting exceeds the maximum depth of {MAX_DEPTH}"));
         }
         let value = (self.lookup)(&name);
-        // The value was copied even if the modifier discards it, and a modifier can make it longer.
+        // Charge for the value even if the modifier discards it, then for any bytes that the modifier adds.
         let length = value.as_ref().map_or(0, String::len);
         self.budget.charge(length)?;
         let modified = self.apply_modifier(&name, value)?;

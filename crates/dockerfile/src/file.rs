@@ -26,6 +26,7 @@ pub struct Dockerfile {
 /// A build stage: a `FROM` instruction and the steps that follow it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stage {
+    /// Line number of the `FROM` instruction (1-based).
     pub line: usize,
     /// Source text of the `FROM` instruction.
     pub text: String,

@@ -7,7 +7,7 @@ use crate::expand::{Budget, Lookup};
 use crate::file::{Dockerfile, Stage};
 use crate::instruction::Instruction;
 
-/// Maximum total bytes of the variables in one `FROM`, which substitutes an image reference and a platform.
+/// Maximum total size of the values substituted in one `FROM` instruction (image reference and platform), in bytes.
 const FROM_BUDGET: usize = 8 << 10;
 
 /// The stages to build, in file order except that dependencies precede their dependents. The last stage is the target.

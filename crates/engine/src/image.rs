@@ -198,7 +198,7 @@ impl ImageStore {
         self.with_inner(move |inner| inner.image(inner.catalog.records().find(&name)?)).await
     }
 
-    /// Adds the tag `new` to an image, removing it from any image that currently has it.
+    /// Adds the tag `new_tag` to an image, removing it from any image that currently has it.
     pub async fn tag(&self, name: &str, new_tag: &str) -> Result<()> {
         let reference = Reference::parse(new_tag)?;
         if reference.digest.is_some() {
@@ -227,7 +227,7 @@ impl ImageStore {
         self.unpack_layers(&image.layers).await
     }
 
-    /// Like [`Self::unpacked`], for layers (lowest first) that may not belong to an image yet.
+    /// Like [`Self::layer_dirs`], for layers (lowest first) that may not belong to an image yet.
     pub async fn unpack_layers(&self, layers: &[Layer]) -> Result<Vec<PathBuf>> {
         if layers.is_empty() {
             return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
@@ -381,7 +381,7 @@ impl Inner {
         Ok(needed)
     }
 
-    /// Returns the image with this manifest or index, after checking that it is complete and matches the reference.
+    /// Returns the image with this manifest or index. Fails if it is incomplete or does not match the reference.
     fn verify_received(&self, reference: &Reference, digest: &str, names: &Names) -> Result<Image> {
         digest::hex_part(digest)?;
         if !self.blobs.has(digest) {

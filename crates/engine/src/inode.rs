@@ -68,8 +68,9 @@ impl Inode {
         Ok(OsString::from_vec(target.into_bytes()).into())
     }
 
-    /// Calls `visit` for this file and, depth first, for the entries of every directory for which it returns true. `name` is the
-    /// path that `visit` gets for this file. Symlinks are not followed, and entries deleted during the walk are skipped.
+    /// Walks the tree depth first, calling `visit` for each file. Descends into a directory only if `visit` returns
+    /// `true`. `name` is the path reported for this file. Symlinks are not followed, and entries deleted during the walk
+    /// are skipped.
     pub fn walk(
         self,
         name: PathBuf,

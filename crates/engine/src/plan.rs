@@ -50,6 +50,7 @@ pub struct Plan {
     pub init: bool,
     pub oom_score_adj: Option<i32>,
     pub no_new_privileges: bool,
+    /// Size of `/dev/shm` in bytes.
     pub shm_size: u64,
     /// Host UID of the container's root user, if the container has a user namespace.
     pub userns_root_id: Option<u32>,

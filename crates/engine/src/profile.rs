@@ -93,7 +93,8 @@ pub const PIDS_LIMIT: i64 = 4096;
 /// Default size of `/dev/shm` in bytes.
 pub const SHM_SIZE: u64 = 64 << 20;
 
-/// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every capability.
+/// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every
+/// capability. Fails if a name is unknown.
 pub fn capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
     let add = normalize_names(add)?;
     let drop = normalize_names(drop)?;

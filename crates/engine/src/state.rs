@@ -9,7 +9,7 @@ use crate::cdi::Edits;
 use crate::plan::{Plan, PlanMount};
 use crate::spec::{ContainerSpec, Healthcheck, Owner, StartOptions};
 
-/// A container's identity, as `create` returns it.
+/// Container ID and name, as returned by `Engine::create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Container {
     /// Container ID (64 hex digits).

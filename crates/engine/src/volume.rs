@@ -115,7 +115,7 @@ impl VolumeStore {
         blocking(move || store.ensure(&name, labels, options, false)).await
     }
 
-    /// Returns the volume named `name`.
+    /// Returns the volume named `name`, or [`EngineError::VolumeNotFound`] if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Volume, EngineError> {
         let (store, name) = (self.clone(), name.to_owned());
         blocking(move || store.load(&name)).await

@@ -36,7 +36,7 @@ pub enum Request {
     /// more byte, the shim discards further output and the command outlives the connection.
     Open { command: Command, streams: Streams },
     /// Streams the container's subsequent output. The first frame is `Ok`, along with the container's stdin descriptor
-    /// (a pipe or the terminal) if stdin is open. `Output` and `Errors` frames follow, and finally `Exit`.
+    /// (a pipe or the terminal) if stdin is open. `Output` and `Stderr` frames follow, and finally `Exit`.
     Attach,
     /// Closes the container's stdin. The container reads EOF once all other copies of the descriptor are closed. The
     /// response is `Ok`.

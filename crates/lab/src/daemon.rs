@@ -27,7 +27,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time to wait for the daemon's first byte in one readiness probe.
+/// Timeout for receiving the first byte of the daemon's HTTP/2 preface in a readiness probe.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of log lines included in an error.

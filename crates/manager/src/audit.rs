@@ -21,11 +21,12 @@ mod eviction;
 
 pub use call::PendingEvent;
 
-/// Capacity of the queue. Further events are only counted.
+/// Queue capacity. Further events are dropped and counted.
 const QUEUE_CAPACITY: usize = 4096;
-/// Queue length from which failed calls are only counted. Failing is free, and must not hide successful calls.
+/// Queue length at which events for failed calls are dropped. Failed calls are cheap to generate and must not displace
+/// successful ones.
 const MAX_QUEUED_FAILURES: usize = QUEUE_CAPACITY / 2;
-/// Queue length from which workers must retry their reports.
+/// Queue length at which worker reports are rejected and must be retried.
 const MAX_QUEUED_REPORTS: usize = QUEUE_CAPACITY / 4;
 /// Maximum number of events in one batch, which keeps its transaction small.
 pub(crate) const MAX_BATCH_SIZE: usize = 256;
@@ -117,7 +118,7 @@ impl Recorder {
         self.0.queue.lock().events.len() >= MAX_BATCH_SIZE
     }
 
-    /// Whether more events are queued than a single worker can cause.
+    /// Returns whether more events are queued than a single worker can submit.
     pub(crate) fn has_backlog(&self) -> bool {
         self.0.queue.lock().events.len() >= 2 * MAX_BATCH_SIZE
     }
@@ -129,7 +130,7 @@ impl Recorder {
         (queue.events.drain(..count).collect(), std::mem::take(&mut queue.dropped))
     }
 
-    /// Returns events that could not be written to the front of the queue.
+    /// Puts events that could not be written back at the front of the queue.
     pub fn requeue(&self, events: Vec<AuditEvent>, dropped: u64) {
         let mut queue = self.0.queue.lock();
         queue.dropped += dropped;

@@ -350,7 +350,7 @@ impl Manager {
     }
 
     /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does
-    /// not contribute to fault tolerance.
+    /// not contribute to fault tolerance. Returns [`ManagerError::NotReady`] after `timeout`.
     pub async fn ready(&self, timeout: Duration) -> Result<(), ManagerError> {
         let (mut leader_state, mut join_status) =
             (self.0.leader_state.clone(), self.0.join_status.clone());

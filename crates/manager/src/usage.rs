@@ -38,7 +38,7 @@ pub fn period(view: &View) -> Duration {
 #[derive(Clone, Debug, Default)]
 pub struct UsageRecords(Arc<Mutex<Records>>);
 
-/// The large values are shared, so that API requests can take a snapshot cheaply.
+/// Usage data. Large values are reference-counted, so that API requests can take a cheap snapshot.
 #[derive(Clone, Debug, Default)]
 struct Records {
     /// Latest report by node ID.
@@ -58,7 +58,8 @@ struct NodeReport {
 }
 
 impl UsageRecords {
-    /// Stores a node's report, received at `now`. Tasks that are not assigned to the node are ignored.
+    /// Stores a node's report, received at `now` (nanoseconds since the epoch). Tasks that are not assigned to the node
+    /// are ignored.
     pub fn add_report(
         &self,
         view: &View,

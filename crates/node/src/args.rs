@@ -14,9 +14,8 @@ pub use docker_api::{PortArg, SocketArg};
 
 use crate::image_gc::Watermarks;
 
-/// Default log filter. These libraries log routine events as warnings, such as connection attempts to a down node and
-/// late netlink responses. Their callers log the relevant failures. A call to a stopped Raft instance is reported by its
-/// caller.
+/// Default log filter. The listed libraries log routine events as warnings, such as connection attempts to a down node,
+/// late netlink responses and calls to a stopped Raft instance. Their callers log the relevant failures.
 const LOG_LEVEL: &str = "info,openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
 
 /// Default directories of registry CA certificates, for swarmd and Docker.
@@ -159,6 +158,7 @@ pub struct InspectArgs {
     pub json: bool,
 }
 
+/// Format of the daemon log.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum LogFormat {
     Text,

@@ -1,6 +1,6 @@
-//! Audits the calls that this node serves itself, and reports the events to the managers.
+//! Audits the RPCs that this node serves locally and reports the events to the managers.
 //!
-//! Events are queued while no manager is reachable. A node outside a cluster has no audit log, and discards them.
+//! Events are queued while no manager is reachable. A node outside a cluster has no audit log and discards them.
 
 use std::time::{Duration, SystemTime};
 
@@ -44,7 +44,7 @@ impl NodeAudit {
         self.recorder.record(event);
     }
 
-    /// Starts the event of a call to a node-local service, if its rule requires one.
+    /// Starts an audit event for a call to a node-local service, if the call's rule requires auditing.
     pub async fn begin(&self, request: &mut Request<Body>) -> Option<PendingEvent> {
         match effect(request.uri().path())? {
             Effect::Audited => Some(self.start(request)),
@@ -65,7 +65,7 @@ impl NodeAudit {
 
     fn start(&self, request: &mut Request<Body>) -> PendingEvent {
         let session = self.session.borrow();
-        // The managers fill in the node, and the user name of root on it.
+        // For local root calls, the managers fill in the node and the user name.
         let user = match request.extensions().get() {
             Some(Caller::Client { client_id }) => {
                 let client = session.client(|client| client.id == *client_id);
@@ -98,7 +98,7 @@ impl NodeAudit {
         }
     }
 
-    /// Reports one batch. Returns `false`, with the batch queued again, if no manager accepted it within `limit`.
+    /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within `limit`.
     async fn report(&self, connection: Connection, limit: Duration) -> bool {
         let (events, dropped) = self.recorder.take_batch();
         let request = ReportAuditEventsRequest { events: events.clone(), dropped };

@@ -114,7 +114,7 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
 }
 
 /// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl` connections are sent to
-/// `calls`.
+/// `grpc_connections`.
 async fn open_ports(
     host: &Host,
     grpc_connections: mpsc::Sender<AcceptedConnection>,

@@ -69,9 +69,9 @@ pub struct Host {
     pub traces: Traces,
     /// Metrics of the calls served by this node.
     pub rpc_metrics: RpcMetrics,
-    /// The budgets of all callers, and the threads that serve them.
+    /// Per-caller resource budgets and the runtimes that serve requests.
     pub budgets: Budgets,
-    /// Audit events of the calls that this node serves itself.
+    /// Audit events for RPCs that this node serves locally.
     pub audit: NodeAudit,
     /// Stops the daemon when canceled.
     pub cancel: CancellationToken,

@@ -28,7 +28,7 @@ impl NodeService {
         Self { membership }
     }
 
-    /// Returns the object of audit events for calls that start before the node has a session.
+    /// Returns the audit object name for calls that start before the node has a session.
     fn audit_object_name(&self) -> String {
         format!("node {}", self.membership.host.args.node_name())
     }

@@ -19,7 +19,7 @@ type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 const SERVICES: u32 = 1000;
 const BACKENDS: u32 = 3;
 const CHANGES: u32 = 30;
-/// Exceeds the number of ephemeral ports to force port reuse.
+/// Number of short-lived connections. Exceeds the number of ephemeral ports to force port reuse.
 const CONNECTIONS: usize = 100_000;
 const PORT: u16 = 80;
 const LOCAL_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);

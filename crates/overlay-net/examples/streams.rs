@@ -40,7 +40,8 @@ const STREAMS: usize = 4;
 /// Duration of each stream. Data sent during `WARM_UP`, while the window grows, is excluded.
 const STREAM_DURATION: Duration = Duration::from_millis(400);
 const WARM_UP: Duration = Duration::from_millis(100);
-/// The Linux default. With a pacing algorithm, the benchmark would measure the algorithm's bandwidth estimate.
+/// TCP congestion control algorithm, set to the Linux default. With a pacing algorithm, the benchmark would measure the
+/// algorithm's bandwidth estimate.
 const CONGESTION_CONTROL: &str = "cubic";
 const PORT: u16 = 5001;
 const CHUNK_SIZE: usize = 128 << 10;

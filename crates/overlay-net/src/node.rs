@@ -95,7 +95,7 @@ struct State {
     /// Sandboxes pending deletion. Each channel closes when the deletion finishes.
     deleting: BTreeMap<String, watch::Receiver<()>>,
     ingress: Vec<IngressPort>,
-    /// Data-path addresses of the other nodes, or `None` until they are received.
+    /// Data-path addresses of the other nodes, or `None` until the node list is received.
     nodes: Option<BTreeSet<Ipv4Addr>>,
     /// Conntrack table of the host namespace.
     flows: Flows,

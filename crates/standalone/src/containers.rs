@@ -288,6 +288,7 @@ impl Containers {
         self.inner.networks.find(reference)
     }
 
+    /// Creates a local network. Fails if the name is empty or already in use, or if the address configuration is invalid.
     pub async fn create_network(&self, options: NetworkOptions) -> Result<Network> {
         if options.name.trim().is_empty() {
             return Err(ContainersError::Invalid("network name is required".to_owned()));

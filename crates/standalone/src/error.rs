@@ -3,6 +3,7 @@
 use swarm_engine::EngineError;
 use swarm_overlay_net::NetError;
 
+/// Error returned by operations on standalone containers and local networks.
 #[derive(Debug, thiserror::Error)]
 pub enum ContainersError {
     #[error(transparent)]

@@ -49,8 +49,7 @@ impl Containers {
         )))
     }
 
-    /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must hold the container's
-    /// lock, as for the methods below.
+    /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must hold the container's lock.
     pub(crate) async fn discard(&self, id: &str) {
         self.release_network(id).await;
         match self.inner.engine.remove(id, RemoveVolumes::Anonymous).await {
@@ -61,7 +60,8 @@ impl Containers {
         }
     }
 
-    /// Releases the network resources from the container's last run and saves the updated settings.
+    /// Releases the network resources from the container's last run and saves the updated settings. The caller must hold
+    /// the container's lock.
     pub(crate) async fn release_and_save(&self, id: &str) {
         if let Some(settings) = self.release_network(id).await {
             self.save_settings(id, &settings).await;

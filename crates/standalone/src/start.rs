@@ -46,7 +46,7 @@ impl Containers {
         self.start(reference).await
     }
 
-    /// Like [`Containers::start`], but the caller must hold the container's lock, as for the methods below.
+    /// Like [`Containers::start`], but the caller must hold the container's lock.
     pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
         let reset = |settings: &mut Settings| {
             (settings.restart_count, settings.was_stopped) = (0, false);
@@ -64,7 +64,7 @@ impl Containers {
         result
     }
 
-    /// Applies `change` to the settings of a stopped container and starts it.
+    /// Applies `change` to the settings of a stopped container and starts it. The caller must hold the container's lock.
     pub(crate) async fn start_container(
         &self,
         id: &str,

@@ -44,7 +44,8 @@ impl Containers {
         }
         let is_stop_signal =
             signal == container.stop_signal() || matches!(signal, SIGKILL | SIGTERM);
-        // Do not wait for the lock, because a slow stop must not block a kill. The lock holder determines the next step.
+        // Do not wait for the lock, because a slow stop must not block a kill. If the lock is held, that operation
+        // determines whether the container restarts.
         if is_stop_signal && container.owner() == Owner::User {
             let entry = self.entry(&container.id);
             if let Ok(_guard) = entry.op_lock.try_lock() {

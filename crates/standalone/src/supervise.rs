@@ -192,7 +192,7 @@ impl Containers {
                 .await;
             match result {
                 Ok(()) => {}
-                // The managers may still be starting, like this host.
+                // The managers may still be starting, for example after all hosts were rebooted.
                 Err(error @ ContainersError::ManagerUnavailable { .. }) => {
                     tracing::info!(container = %id, %error,
                         "container start is waiting for a manager");

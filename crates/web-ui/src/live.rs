@@ -25,7 +25,8 @@ use crate::view::{PageContent, View};
 const HISTORY_SIZE: usize = 64;
 /// Number of changes buffered for a slow client. A client that lags further must reload.
 const QUEUE_SIZE: usize = 64;
-/// Number of views above which unused channels are evicted. Only a client that probes names exceeds it.
+/// Number of views above which unused channels are evicted. This limit is only reached if a client requests many
+/// different object names.
 const MAX_CHANNELS: usize = 512;
 /// Time after which a channel without subscribers is dropped. A client that returns later must reload.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

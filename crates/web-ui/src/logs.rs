@@ -150,7 +150,6 @@ impl LogFollower {
                 message.messages.into_iter().for_each(|part| self.lines.push(part));
                 self.read_errors.extend(message.read_errors);
             }
-            // The log is complete.
             Ok(None) => (self.is_closed, self.is_complete) = (true, true),
             // The page reconnects and resumes after its last line.
             Err(_) => self.is_closed = true,

@@ -55,7 +55,7 @@ const MAX_HEADER_BYTES: usize = 32 << 10;
 #[derive(Debug, Clone, Copy)]
 struct RemoteAddr(Option<SocketAddr>);
 
-/// Whether a connection is serving an authenticated request. Other connections can be evicted.
+/// Flag that is set while a connection is serving an authenticated request. A connection without the flag can be evicted.
 #[derive(Debug, Clone, Default)]
 pub struct BusyFlag(pub Arc<AtomicBool>);
 
@@ -81,7 +81,8 @@ struct Inner {
     sessions: Sessions,
     challenges: Challenges,
     permits: Permits,
-    /// Counted separately, because the HTTP server no longer owns a connection after it is upgraded to a terminal.
+    /// Permits for terminals. These are counted separately, because the HTTP server no longer owns a connection after it
+    /// is upgraded to a terminal.
     terminals: Permits,
     hosts: Vec<String>,
     deploy: Option<Arc<dyn Deploy>>,

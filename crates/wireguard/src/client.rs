@@ -10,10 +10,9 @@ use crate::protocol::{Request, Status};
 
 /// File name of the control socket.
 const SOCKET_NAME: &str = "control.sock";
-/// Response timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to the tunnel process.
+/// A connection to the `swarmd-wireguard` process.
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,

@@ -47,7 +47,7 @@ pub struct Secret {
 pub struct Epochs {
     /// Epoch of the newest secret.
     pub newest: u64,
-    /// Epoch of the newest key of the node that is furthest behind.
+    /// Lowest key epoch in the cluster, considering only each node's newest key.
     pub slowest_node: u64,
 }
 
@@ -67,8 +67,8 @@ impl KeyringEntry {
 
 impl Keyring {
     /// Generates a new key if there is a new secret. Drops the previous keys once [`OVERLAP`] has elapsed and all other
-    /// nodes have rotated too, so that a node without manager access keeps its connections. Returns whether the keyring
-    /// changed.
+    /// nodes have rotated too, so that a node without manager access keeps its connections. `now` is in seconds since
+    /// the Unix epoch. Returns whether the keyring changed.
     pub fn rotate(
         &mut self,
         epochs: Epochs,

@@ -59,7 +59,7 @@ pub enum Incoming {
 }
 
 impl Mesh {
-    /// Builds a mesh for a new configuration, reusing existing tunnels. `index` allocates indexes for new tunnels.
+    /// Builds a mesh for a new configuration, reusing existing tunnels. `next_index` allocates indexes for new tunnels.
     pub fn reconfigured(
         &self,
         desired: &protocol::Mesh,

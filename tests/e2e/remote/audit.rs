@@ -80,14 +80,14 @@ fn audits_every_mutating_call_once() {
     assert_recorded_once(&remote, &expected);
 }
 
-/// Waits for the `expected` events, and checks that their actions occur no more often.
+/// Waits for the `expected` events, and checks that there are no additional events with the same actions.
 fn assert_recorded_once(remote: &RemoteUser, expected: &[&str]) {
     let events = eventually("all events are recorded", || {
         let events = events(remote);
         let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
         missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
     });
-    // No call was also recorded by another layer, under any name.
+    // Check that no other layer recorded the same call under a different user or object.
     let action = |line: &str| line.split('|').nth(1).map(str::to_owned);
     for line in expected {
         let recorded = events.iter().filter(|event| action(event) == action(line)).count();

@@ -19,6 +19,7 @@ pub struct Options {
 }
 
 impl Options {
+    /// Parses the arguments. Fails with a usage message on an unknown option or scenario, or an invalid value.
     pub fn parse(args: &[String], scenarios: ScenarioList<'_>) -> Result<Options, String> {
         let usage = || usage(scenarios);
         let scenario = scenarios.first().map_or_else(String::new, |(name, _)| (*name).to_owned());

@@ -54,6 +54,7 @@ pub struct PendingOp {
     number: usize,
 }
 
+/// Thread-safe history of client operations.
 #[derive(Default)]
 pub struct Recorder {
     inner: Mutex<Inner>,

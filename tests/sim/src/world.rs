@@ -60,6 +60,7 @@ impl Settings {
     }
 }
 
+/// State of a simulation run, shared by all of its tasks.
 pub struct World {
     pub trace: Trace,
     pub settings: Settings,

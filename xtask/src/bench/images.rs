@@ -30,9 +30,11 @@ RUN chown -R 5:5 /var/lib/app
 USER 5
 CMD [\"cat\", \"size\"]
 ";
-/// Number and size in bytes of the incompressible layers in the pushed image, which approximate a large application.
+/// Number of incompressible layers in the pushed image, which approximates a large application.
 const LAYERS: usize = 4;
+/// Size of each layer in bytes.
 const LAYER_SIZE: u64 = 250_000_000;
+/// Total size of the layers in MB.
 const MEGABYTES: f64 = 1000.0;
 /// Registry address, in the network namespace of the measured node.
 const REGISTRY: &str = "localhost:5999";

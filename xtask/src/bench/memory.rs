@@ -8,8 +8,9 @@ use std::path::PathBuf;
 pub struct MemoryUsage {
     /// Total of all daemons.
     pub daemons: u64,
-    /// Total of all task supervisors, and the number of tasks.
+    /// Total of all task supervisors.
     pub supervisors: u64,
+    /// Number of tasks.
     pub tasks: u64,
 }
 

@@ -1,5 +1,4 @@
-//! The QEMU process. The guest reports on its serial console: one `PASS` or `FAIL` line per check,
-//! then `DONE`.
+//! Runs the VM in QEMU. The VM reports on its serial console: one `PASS` or `FAIL` line per check, then `DONE`.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -18,10 +17,8 @@ pub const EMULATOR_PACKAGE: &str = "qemu-system-x86";
 /// Maximum run time of the VM.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output.
-///
-/// # Errors
-/// A check failed, no check ran, or the VM exited or timed out before it finished.
+/// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails if a check fails, no
+/// check runs, or the VM exits or times out before it finishes.
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
     let results = collect_results(boot(directory, suites)?)?;
     println!("\nvm: {} checks passed, {} failed", results.passed, results.failed);

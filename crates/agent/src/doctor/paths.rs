@@ -21,7 +21,7 @@ const MAX_CONCURRENCY: usize = 16;
 /// Handshake age above which a tunnel is considered down. An active tunnel rekeys more often.
 const MAX_HANDSHAKE_AGE: Duration = Duration::from_secs(180);
 
-/// A problem on the path to a node, with its remedy.
+/// A problem on the path to a node, with a suggested fix.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Problem {
     path: String,

@@ -185,6 +185,7 @@ impl ImageService {
     }
 }
 
+/// Converts an image error to a gRPC status.
 pub(crate) fn to_status(error: ImageError) -> Status {
     let mut message = error.to_string();
     // The message is sent in a header, which has a limited length.

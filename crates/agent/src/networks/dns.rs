@@ -123,7 +123,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Opens the sockets for `work` in the task's network namespace and passes them to the DNS server.
+    /// Opens the sockets for `spec` in the task's network namespace and passes them to the DNS server.
     async fn open_sockets(&self, task_id: &str, spec: &WorkerSpec) -> Result<(), NetworksError> {
         let sockets = match spec {
             WorkerSpec::Resolver(_) => {

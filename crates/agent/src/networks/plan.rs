@@ -39,7 +39,7 @@ pub enum PlanError {
     },
 }
 
-/// Builds the table of `network` for node `self_id`.
+/// Builds the table of `network` for node `local_id`.
 pub fn table(
     set: &Assignments,
     network: &NetworkAssignment,

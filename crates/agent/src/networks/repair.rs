@@ -13,10 +13,11 @@ use super::{Networks, NetworksError, REPAIR_INTERVAL};
 use crate::assignment::Assignments;
 use crate::networks::repair::log::Repairs;
 
-/// Delay after each container check, which limits the load on hosts with hundreds of containers.
+/// Delay after each sandbox check, which limits the load on hosts with hundreds of containers.
 const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
 
 impl Networks {
+    /// Returns the repair counters.
     pub fn repairs(&self) -> Repairs {
         self.shared.repairs.clone()
     }

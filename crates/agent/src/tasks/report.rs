@@ -141,6 +141,7 @@ impl StatusQueue {
         }
     }
 
+    /// Returns the current status delivery failures.
     pub fn problems(&self) -> ReportProblems {
         self.shared.problems.lock().clone()
     }
@@ -211,7 +212,7 @@ mod tests {
         let (message, err) = (text.clone(), text);
         let long = TaskStatus { message, err, ..status(TaskState::Rejected) };
         reports.put(&Task { id: "long".into(), ..Task::default() }, long);
-        reports.put(&Task { id: "sound".into(), ..Task::default() }, status(TaskState::Running));
+        reports.put(&Task { id: "short".into(), ..Task::default() }, status(TaskState::Running));
         let batch = reports.take().await;
         assert_eq!(batch.updates().len(), 2, "long status should not block the other status");
         let sent = batch.updates()[0].status.clone().unwrap();

@@ -22,6 +22,7 @@ pub struct HostUsage {
     pub cpu: Duration,
     /// Memory in use that the kernel cannot reclaim, in bytes.
     pub memory: u64,
+    /// Total memory, in bytes.
     pub memory_total: u64,
     /// Bytes received from other hosts.
     pub received: u64,
@@ -29,6 +30,7 @@ pub struct HostUsage {
     pub sent: u64,
     /// Used space on the sampled filesystem, in bytes.
     pub disk: u64,
+    /// Size of the sampled filesystem, in bytes.
     pub disk_total: u64,
 }
 

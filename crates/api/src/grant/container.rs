@@ -153,7 +153,8 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
     }
 }
 
-/// Whether the options describe an ordinary volume or a tmpfs. A template could expand to anything.
+/// Returns whether the options describe a plain volume or a tmpfs. Templated mount options are rejected, because they
+/// can expand to any value.
 fn is_plain_or_tmpfs(options: &BTreeMap<String, String>) -> bool {
     let is_tmpfs_option = |option: &str| {
         let name = option.split_once('=').map_or(option, |(name, _)| name).trim();
@@ -188,7 +189,7 @@ fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
     }
 }
 
-/// The managers check that the stack owns the referenced objects.
+/// Allows any secret and config references. The managers check that the stack owns the referenced objects.
 fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
     let secrets = secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file }| file);
     let configs = configs.iter().map(|ConfigReference { config_id: _, config_name: _, file }| file);

@@ -27,7 +27,7 @@ impl ApiClient {
         }
     }
 
-    /// Whether it may change the object with these annotations. System objects are admin-only.
+    /// Returns whether the client may modify the object with these annotations. System objects are admin-only.
     pub fn may_change_object(&self, annotations: Option<&Annotations>) -> bool {
         let is_system = stack::is_system(annotations.map(|annotations| &annotations.labels));
         self.may_change(stack::namespace(annotations))

@@ -28,7 +28,7 @@ impl Node {
         self.status.as_ref().is_some_and(|status| status.hostname_conflict)
     }
 
-    /// Whether the node reports a different hostname than the one it joined with.
+    /// Returns whether the reported hostname differs from the hostname that the node joined with.
     pub fn is_renamed(&self) -> bool {
         !self.join_hostname.is_empty() && !self.join_hostname.eq_ignore_ascii_case(self.hostname())
     }
@@ -39,8 +39,8 @@ impl Node {
         (!self.is_renamed() && !self.has_hostname_conflict()).then(|| self.hostname())
     }
 
-    /// Returns a name that the node cannot use to impersonate anything: its verified hostname, or else its ID. Managers are
-    /// trusted with any hostname.
+    /// Returns a name that the node cannot spoof: its verified hostname, or otherwise its ID. Managers are trusted with
+    /// any hostname.
     pub fn trusted_name(&self) -> &str {
         match self.role() {
             NodeRole::Manager => self.hostname(),

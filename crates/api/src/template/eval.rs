@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::syntax::{Expression, Function, Segment};
 use super::{Context, Expander, Lookup, Source, TemplateError, parse};
 
-/// Bytes of the budget that the evaluation of one expression costs.
+/// Cost of evaluating one expression, in bytes of the budget.
 const STEP_COST: usize = 16;
 
 /// The result of an expression.

@@ -31,7 +31,7 @@ pub fn file(text: &str) -> Result<Template, TemplateError> {
 
 #[derive(Default)]
 struct Parser {
-    /// Tokens parsed so far. Each placeholder counts as one more.
+    /// Number of tokens parsed so far, plus one for each placeholder.
     tokens: usize,
     is_file: bool,
     segments: Vec<Segment>,

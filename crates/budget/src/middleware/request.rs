@@ -15,7 +15,7 @@ use crate::exceeded::{Exceeded, Resource};
 /// Bytes before each gRPC message: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 
-/// The body that a handler reads.
+/// Request body that enforces the caller's budget as the handler reads it.
 pub struct RequestBody<B> {
     inner: B,
     admitted: Arc<Admitted>,

@@ -16,7 +16,7 @@ use crate::exceeded::Exceeded;
 /// Maximum number of bytes passed to the connection at a time. The remainder is buffered and counted here.
 const MAX_CHUNK_SIZE: usize = 16 << 10;
 
-/// The body that is sent to the caller.
+/// Response body that enforces the caller's budget as it is sent.
 pub struct ResponseBody<B> {
     inner: B,
     admitted: Arc<Admitted>,

@@ -1,5 +1,6 @@
 //! Parser for the `RUN --mount` option.
 
+/// Type of a `RUN` mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Bind,
@@ -19,6 +20,7 @@ pub enum Sharing {
     Locked,
 }
 
+/// A parsed `--mount` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountSpec {
     pub kind: Kind,

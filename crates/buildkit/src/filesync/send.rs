@@ -31,7 +31,7 @@ type PathEntry = (PathBuf, Node);
 /// A file and its wire attributes.
 type StatEntry = (Stat, Node);
 
-/// Sends the files to the client's directory exporter with index `output`.
+/// Sends the files to the client's directory exporter `exporter_id`.
 pub async fn send_files(
     session: &Session,
     results: &[BuildResult],
@@ -78,7 +78,7 @@ pub async fn send_files(
     tokio::try_join!(send_stats, serve_requests).map(drop)
 }
 
-/// Sends the files as a tar archive to the exporter with index `output`.
+/// Sends the files as a tar archive to the exporter `exporter_id`.
 pub async fn send_archive(
     session: &Session,
     results: &[BuildResult],
@@ -87,7 +87,7 @@ pub async fn send_archive(
     send(session, exporter_id, |pipe| BuildResult::write_tar(results, pipe)).await
 }
 
-/// Sends an image archive with the specified names to the exporter with index `output`. Returns the manifest or index digest.
+/// Sends an image archive with the specified names to the exporter `exporter_id`. Returns the manifest or index digest.
 pub async fn send_images(
     session: &Session,
     results: &[BuildResult],

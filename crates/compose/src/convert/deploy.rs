@@ -55,6 +55,7 @@ impl<'a> Converter<'a> {
         }
     }
 
+    /// Parses `deploy.endpoint_mode`, which defaults to `vip`.
     pub fn endpoint_mode(&mut self, deploy: &View<'a>) -> EndpointMode {
         let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)];
         self.report.field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
@@ -136,6 +137,7 @@ impl<'a> Converter<'a> {
         })
     }
 
+    /// Parses `deploy.placement` and the service's `platform`. Returns `None` if neither is set.
     pub fn placement(&mut self, service: &View<'a>, deploy: &View<'a>) -> Option<Placement> {
         let view = deploy.get("placement");
         let platform = self.report.field(service, "platform", parse_platform);

@@ -7,6 +7,7 @@ use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
+    /// Parses the service's `healthcheck`. Returns `None` if it is not set.
     pub fn healthcheck(&mut self, service: &View<'a>) -> Option<HealthConfig> {
         let view = service.get("healthcheck")?;
         self.report.record(view.entries())?;

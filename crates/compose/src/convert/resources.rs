@@ -7,6 +7,7 @@ use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
+    /// Parses the resource limits and reservations. Returns `None` if `deploy.resources` is not set.
     pub fn resources(&mut self, deploy: &View<'a>) -> Option<ResourceRequirements> {
         let view = deploy.get("resources")?;
         self.report.record(view.entries())?;

@@ -8,6 +8,7 @@ use crate::node::{Node, Value};
 use crate::view::View;
 use crate::volume::{ShortVolume, parse_short};
 
+/// Converts the short-syntax items of a `volumes` list to long syntax.
 pub fn normalize(
     view: &View<'_>,
     normalizer: &mut Normalizer<'_>,

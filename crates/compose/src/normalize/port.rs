@@ -7,6 +7,7 @@ use crate::diagnostic::Diagnostic;
 use crate::node::{Node, Value};
 use crate::view::View;
 
+/// Converts the short-syntax items of a `ports` list to long syntax.
 pub fn normalize(
     view: &View<'_>,
     normalizer: &mut Normalizer<'_>,

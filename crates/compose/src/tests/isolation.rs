@@ -1,4 +1,4 @@
-//! Untrusted sources cannot read the files or the environment of this machine.
+//! Tests that untrusted sources cannot read local files or environment variables.
 
 use super::*;
 

@@ -17,7 +17,7 @@ use progress::{ProgressPrinter, RotationProgress};
 
 /// Interval between progress checks, much shorter than a rotation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time without progress before unavailable nodes are reported. Transient outages are over by then.
+/// Time without progress before unavailable nodes are reported. Long enough to ignore transient outages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options for `ca`.
@@ -136,7 +136,8 @@ async fn print_root_ca(client: &Client) -> Result<()> {
     Ok(output::line(root.certificate_pem.trim_end())?)
 }
 
-/// Warns about clients that still trust a replaced root CA. They keep working, but so would an attacker with the old CA key.
+/// Warns about clients that still trust a replaced root CA. These clients continue to work, but also trust certificates
+/// forged with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
     let root = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
     let stale: Vec<&str> = cluster

@@ -81,8 +81,8 @@ fn degraded_services(response: &ListServicesResponse) -> Vec<Finding> {
     response.services.iter().filter_map(finding).collect()
 }
 
-/// Returns the resources of which a stack uses more than its quota. The shared quota is skipped: it also
-/// counts the admins' own services, and matters only to operators without `--stack`.
+/// Returns a finding for each resource that exceeds the stack's quota. The shared quota is skipped, because its usage
+/// includes services created by admins and it only applies to operators without `--stack`.
 fn quota_findings(quota: &StackQuotaStatus) -> impl Iterator<Item = Finding> {
     let is_over = |r: &Resource| !quota.stack.is_empty() && quota.usage(*r) > quota.limit(*r);
     Resource::ALL.into_iter().filter(is_over).map(|resource| {

@@ -21,8 +21,9 @@ use crate::output;
 const EXPIRY_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Manager defaults, used if only one of the two automatic snapshot settings is specified.
+/// Manager default for the automatic snapshot interval. Used if only `--auto-snapshot-keep` is specified.
 const AUTO_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// Manager default for the number of automatic snapshots. Used if only `--auto-snapshot-interval` is specified.
 const AUTO_SNAPSHOT_KEEP: u32 = 8;
 
 /// Strategy for choosing among eligible nodes.

@@ -52,7 +52,7 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &Target) -> Arg {
     if kinds.is_empty() || is_new {
         return arg;
     }
-    // The user continues with a number after `=`.
+    // Arguments such as `SERVICE=REPLICAS` complete up to the `=`; the user types the number.
     let suffix = if value.contains('=') { "=" } else { "" };
     let names = move |prefix: &OsStr| {
         let candidates = names::list(kinds, &target).into_iter().map(|name| name + suffix);

@@ -141,7 +141,7 @@ impl ContainerFs {
         pack_task.await?.with_context(|| path.to_owned())
     }
 
-    /// Copies a container path to the local filesystem. The copy is named after `requested`, the user's argument,
+    /// Copies a container path to the local filesystem. The copy is named after `source_arg`, the user's argument,
     /// because with `-L` the container controls `path` and could otherwise overwrite any file below the destination.
     async fn get(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {

@@ -174,6 +174,7 @@ impl CreateFlags {
     }
 }
 
+/// Parses a restart policy such as `on-failure:3` into its Docker API form. Fails if the retry count is not an integer.
 pub fn parse_restart_policy(text: &str) -> Result<Value> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
     let max_retries: u32 = max_retries.parse().ok().with_context(|| {

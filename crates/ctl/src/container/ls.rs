@@ -33,8 +33,9 @@ const CLUSTER_COLUMNS: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES];
 const CLUSTER_COLUMNS_WITH_SIZE: &[Column] =
     &[ID_COLUMN, IMAGE, COMMAND_COLUMN, CREATED, STATUS, PORTS, NODE, NAMES, SIZE];
-/// Lengths of truncated IDs and commands in characters.
+/// Length of truncated IDs in characters.
 const SHORT_ID_LEN: usize = 12;
+/// Maximum length of a displayed command in characters.
 const MAX_COMMAND_LEN: usize = 20;
 
 const FILTERS: FilterKeys = FilterKeys(&[

@@ -8,9 +8,13 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tar::{Archive, Builder, Header};
 
+/// Name of the context metadata file.
 pub const META_FILE: &str = "meta.json";
+/// Name of the root CA certificate file.
 pub const CA_FILE: &str = "ca.pem";
+/// Name of the client certificate file.
 pub const CERT_FILE: &str = "cert.pem";
+/// Name of the client key file.
 pub const KEY_FILE: &str = "key.pem";
 /// Archive directory for the TLS files, named after Docker's endpoint.
 const TLS_DIR: &str = "tls/docker";

@@ -10,7 +10,7 @@ use crate::error::join_errors;
 use crate::output;
 use swarm_docker_types::node::role;
 
-/// Arguments for `node promote`.
+/// Options for `node promote`.
 #[derive(Args, Debug)]
 pub struct PromoteFlags {
     /// Node names or IDs
@@ -25,7 +25,7 @@ impl PromoteFlags {
     }
 }
 
-/// Arguments for `node demote`.
+/// Options for `node demote`.
 #[derive(Args, Debug)]
 pub struct DemoteFlags {
     /// Node names or IDs

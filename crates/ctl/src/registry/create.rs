@@ -26,13 +26,15 @@ use crate::{output, service};
 /// Image storage path inside the registry container.
 const STORAGE_PATH: &str = "/var/lib/registry";
 const PORT: u16 = 5000;
-/// Names of the secrets that contain the registry configuration, the certificate and key, and the htpasswd file.
+/// Name of the secret that contains the registry configuration.
 const CONFIG_SECRET: &str = "registry.yml";
+/// Name of the secret that contains the TLS certificate and key.
 const CERTIFICATE_SECRET: &str = "registry.pem";
+/// Name of the secret that contains the htpasswd file.
 const HTPASSWD_SECRET: &str = "registry.users";
 /// The only registry account. Its password is available to managers and admins, but not to workers.
 const USER: &str = "swarm";
-/// The registry runs on a manager by default because its node can replace any stored image.
+/// Default placement constraint. The registry runs on a manager because its node can replace any stored image.
 const DEFAULT_CONSTRAINT: &str = "node.role==manager";
 /// Minimum bcrypt cost. The password is random, so it cannot be guessed, and it is verified on every request.
 const HASH_COST: u32 = 4;

@@ -8,7 +8,7 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments for `secret rm`.
+/// Options for `secret rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Secret names or IDs

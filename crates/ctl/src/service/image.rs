@@ -64,8 +64,8 @@ pub async fn resolve_local(client: &Client, image: &str) -> Option<PinnedImage> 
     Some(client.images().resolve_image(request).await.ok()?.into_inner().into())
 }
 
-/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image, the service keeps
-/// its current image, provided that the name is the same.
+/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image and the service
+/// already runs it, returns the service's current pinned image.
 pub async fn resolve_for_update(
     client: &Client,
     service: &str,

@@ -8,7 +8,7 @@ use crate::client::{Client, call};
 use crate::error::join_errors;
 use crate::output;
 
-/// Arguments for `service rm`.
+/// Options for `service rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
     /// Service names or IDs

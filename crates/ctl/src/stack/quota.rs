@@ -72,7 +72,7 @@ pub struct SetFlags {
 }
 
 impl QuotaCommand {
-    /// Runs the command.
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Ls(flags) => {

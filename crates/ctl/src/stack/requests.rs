@@ -14,7 +14,7 @@ use swarm_compose::{StackConfig, StackNetwork, StackSecret};
 use super::plan::{self, ExistingObjects, Plan};
 use crate::dry_run::{self, Change};
 
-/// Maximum size of secret and config data in one dry run. Managers accept requests of up to 8 MiB, including labels.
+/// Maximum size of secret and config data in one dry run, in bytes. Managers accept requests of up to 8 MiB, including labels.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Placeholder data for secrets and configs when only the name is relevant.
 const PLACEHOLDER_DATA: &[u8] = b"-";
@@ -44,6 +44,7 @@ pub fn create_config(new: &StackConfig) -> CreateConfigRequest {
     CreateConfigRequest { spec: Some(new.spec.clone()) }
 }
 
+/// Builds the request that updates a config's labels.
 pub fn update_config(config: &StackConfig, existing: &Config) -> UpdateConfigRequest {
     UpdateConfigRequest {
         config_id: existing.id.clone(),

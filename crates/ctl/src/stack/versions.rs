@@ -22,7 +22,7 @@ pub fn name(base: &str, number: usize) -> String {
     prefix + &suffix
 }
 
-/// FNV-1a. The result is persisted in names, so the unstable standard library hasher cannot be used.
+/// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the unstable standard library hasher cannot be used.
 fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use ratatui::buffer::Buffer;
 use ratatui::{DefaultTerminal, restore, try_init};
 
+/// Terminal that the dashboard draws on.
 pub struct Canvas {
     terminal: DefaultTerminal,
     /// `None` while suspended.
@@ -15,6 +16,7 @@ pub struct Canvas {
 }
 
 impl Canvas {
+    /// Enables raw mode and switches to the alternate screen.
     pub fn open() -> Result<Self> {
         Ok(Self { terminal: init_terminal()?, events: Some(EventStream::new()) })
     }

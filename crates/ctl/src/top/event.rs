@@ -16,10 +16,10 @@ pub struct Event {
     pub text: String,
 }
 
-/// Tone and text of an event, or `None` if the change is not reported.
+/// Highlight and text of an event, or `None` if the change is not reported.
 pub type EventMessage = Option<(Highlight, String)>;
 
-/// Returns the tone for the state of a task.
+/// Returns the highlight for the state of a task.
 pub fn task_highlight(task: &Task) -> Highlight {
     match task.state() {
         TaskState::Running if task.should_run() => Highlight::Success,

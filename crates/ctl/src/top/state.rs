@@ -69,6 +69,7 @@ pub struct State {
 }
 
 impl State {
+    /// Applies an update received at `now`.
     pub fn apply(&mut self, update: Update, now: Now) {
         match update {
             Update::Snapshot { nodes, services, tasks } => {

@@ -9,7 +9,7 @@ use crate::natural_sort::natural_cmp;
 /// Spacing between columns, in characters.
 pub const GAP: u16 = 1;
 
-/// Semantic style of a text, which determines its color.
+/// Semantic highlight, which determines the color of a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Highlight {
     #[default]
@@ -89,6 +89,7 @@ impl Column {
         Self { name, width, grows: false, min_pane_width: 0, is_descending: false }
     }
 
+    /// Returns the column set to expand to fill spare width.
     pub const fn growing(self) -> Self {
         Self { grows: true, ..self }
     }

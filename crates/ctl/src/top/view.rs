@@ -44,6 +44,7 @@ pub struct StatusMessage {
     pub is_error: bool,
 }
 
+/// UI state of the dashboard.
 #[derive(Debug, Default)]
 pub struct View {
     /// The focused pane.

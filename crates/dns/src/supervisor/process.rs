@@ -37,6 +37,7 @@ pub(super) struct VersionedZone {
     pub change: Option<(u64, ZoneChange)>,
 }
 
+/// Connection to a running `swarmd-dns` process, with its last known zone versions and workers.
 pub(super) struct Process {
     path: PathBuf,
     client: Client,
@@ -222,7 +223,8 @@ impl Process {
             .map_err(|_| io::Error::other("swarmd-dns did not return the expected sockets"))
     }
 
-    /// Stops serving a task. If `now` is set, pending queries are dropped; otherwise another process continues serving them.
+    /// Stops serving a task. If `immediate` is set, pending queries are dropped; otherwise another process continues
+    /// serving them.
     pub fn stop_worker(&mut self, task: &str, immediate: bool) -> io::Result<()> {
         self.client.call(&Request::StopWorker { task: task.to_owned(), now: immediate }, &[])?;
         self.tasks.remove(task);

@@ -28,6 +28,7 @@ pub struct HealthCheck {
     pub without_sockets: Vec<(String, WorkerSpec)>,
 }
 
+/// Desired zones and workers, and the server processes that serve them.
 pub(super) struct SupervisorState {
     config: DnsProcessConfig,
     process_exited: Arc<Notify>,
@@ -37,7 +38,7 @@ pub(super) struct SupervisorState {
     /// Zones by network ID.
     zones: HashMap<String, VersionedZone>,
     tasks: HashMap<String, Task>,
-    /// Whether the current binary has been running at some point.
+    /// Whether a server has already run the current binary. If so, the next start is a restart.
     has_run: bool,
     restarted: bool,
 }

@@ -16,7 +16,7 @@ pub enum Effect {
     Stream,
     /// Recorded with this action.
     Audited(&'static str, Object),
-    /// Calls a gRPC service, which records it. It is recorded here only if it is denied before that.
+    /// Recorded by the gRPC service that the handler calls. Recorded here only if the request is denied first.
     Delegated(&'static str, Object),
     /// Opens a BuildKit connection. Its calls are audited individually, so it is recorded here only if it is denied.
     Tunnel(&'static str),
@@ -33,7 +33,7 @@ pub enum Object {
     Container,
     /// The container of the exec instance that the path refers to.
     Exec,
-    /// The image that the query names as repository and tag, and its source.
+    /// The image specified by the repository and tag query parameters, and its source.
     NewImage,
 }
 
@@ -144,7 +144,7 @@ pub fn find(method: &Method, path: &str) -> Option<(Effect, String)> {
         let mut rules = RULES.iter().filter(|rule| rule.0 == method);
         rules.find_map(|(_, pattern, effect)| Some((*effect, decode(capture(pattern, path)?))))
     };
-    // The router matches the raw path, but the handlers of images split it after decoding.
+    // The router matches the raw path, but the image handlers split it after decoding.
     let find_for_method =
         |method: &str| lookup(method, path).or_else(|| lookup(method, &decode(path)));
     // The router serves HEAD with the GET handler.

@@ -121,6 +121,7 @@ pub fn join_reference(repository: &str, tag: &str) -> String {
     }
 }
 
+/// Parses the optional `platform` query parameter. Fails if it is not a valid platform.
 pub fn platform_param(query: &Query) -> Result<Option<Platform>> {
     let value = Some(query.get("platform")).filter(|text| !text.is_empty());
     Ok(value.map(str::parse).transpose()?)

@@ -6,6 +6,7 @@ use swarm_api::mount::Type;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
+/// Parses a `Mount` object. Fails if the mount type or an option is invalid or not supported.
 pub fn parse(mut spec: Fields) -> Result<Mount> {
     let kind = spec.string("Type")?;
     let r#type = match kind.as_str() {

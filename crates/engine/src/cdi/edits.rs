@@ -97,6 +97,7 @@ pub struct Edits {
 }
 
 impl CdiSpec {
+    /// Deserializes a spec. Fails on unknown fields or an unsupported `cdiVersion`.
     pub fn from_value(content: Value) -> Result<Self, String> {
         let spec: Self = serde_json::from_value(content).map_err(|error| error.to_string())?;
         let version = &spec.cdi_version;

@@ -13,6 +13,7 @@ enum Collection {
     Map(Map<String, Value>, Option<String>),
 }
 
+/// Parses a single YAML document. An empty document is `null`.
 pub fn parse(text: &str) -> Result<Value, String> {
     let (mut stack, mut root): (Vec<Collection>, _) = (Vec::new(), None);
     for event in Parser::new_from_str(text) {

@@ -28,7 +28,7 @@ fn manager(cgroup: &str) -> io::Result<AnyCgroupManager> {
 
 /// Creates the plan's cgroup, moves the process `pid` into it, and applies the limits and device rules.
 pub fn attach(plan: &Plan, pid: i32) -> io::Result<()> {
-    // libcgroups takes the `Pid` of another version of nix, which is only available through this type.
+    // libcgroups uses the `Pid` type of a different nix version, which can only be obtained through `Container`.
     let pid = Container::default().set_pid(pid).pid().ok_or(io::ErrorKind::InvalidInput)?;
     manager(&plan.cgroup)?.add_task(pid).map_err(io::Error::other)?;
     apply_limits(plan)?;

@@ -40,7 +40,9 @@ pub struct BasicUsage {
 pub struct DiskUsage {
     pub major: u64,
     pub minor: u64,
+    /// Bytes read.
     pub read: u64,
+    /// Bytes written.
     pub written: u64,
 }
 

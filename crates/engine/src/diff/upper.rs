@@ -11,6 +11,7 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 use crate::inode::{Inode, descriptor_path};
 use crate::plan::Plan;
 
+/// Open handle to a container's upper directory.
 pub struct UpperDir(OwnedFd);
 
 impl UpperDir {

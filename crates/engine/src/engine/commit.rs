@@ -10,8 +10,9 @@ use crate::state::Record;
 use crate::{EngineError, Phase};
 
 impl Engine {
-    /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that `new`
-    /// does not specify is inherited from the container. If `pause` is set, the container is paused during the commit.
+    /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that
+    /// `new_image` does not specify is inherited from the container. If `pause` is set, the container is paused during
+    /// the commit.
     pub async fn commit(
         &self,
         id: &str,

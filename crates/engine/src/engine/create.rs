@@ -314,7 +314,8 @@ impl Engine {
             });
         }
         for target in image.volumes.keys().map(PathBuf::from) {
-            // A mount below a shared bind mount would appear on the host, which an image must not request.
+            // Skip image volumes that are already mounted or that are below a shared bind mount, because an image must
+            // not create mounts on the host.
             let covers_target = |mount: &PlanMount| {
                 *mount.target() == target
                     || (mount.is_shared() && target.starts_with(mount.target()))
@@ -328,8 +329,8 @@ impl Engine {
         Ok(mounts)
     }
 
-    /// Returns the `MOUNT_ATTR_*` flags of a bind mount. Device nodes in the engine's directory come from images and containers
-    /// (layers, build caches, volumes), so they must not work.
+    /// Returns the `MOUNT_ATTR_*` flags of a bind mount. Sources under the engine directory (layers, build caches,
+    /// volumes) are mounted `nodev`, because their device nodes come from untrusted images and containers.
     fn bind_flags(&self, source: &Path) -> u64 {
         if source.starts_with(&self.inner.config.root) { libc::MOUNT_ATTR_NODEV } else { 0 }
     }

@@ -9,7 +9,7 @@ use super::{Engine, Entry};
 use crate::state::now;
 use crate::{EngineError, HealthState};
 
-/// Number of events buffered for a slow subscriber. Few nodes have more containers that could exit simultaneously.
+/// Number of events buffered for a slow subscriber. Large enough for all containers on a typical node to exit simultaneously.
 pub(super) const BACKLOG: usize = 1024;
 
 /// A container lifecycle event.

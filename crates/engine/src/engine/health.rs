@@ -138,8 +138,8 @@ fn command_line(test: &[String]) -> Vec<String> {
     }
 }
 
-/// Computes the health state from the results. A container is unhealthy after `retries` failures in a row. Failures in the start
-/// period do not count until the first success.
+/// Computes the health state from check results. A container is unhealthy after `retries` consecutive failures. Failures
+/// during the start period are ignored unless a check has already passed.
 struct HealthTracker {
     interval: Duration,
     start_interval: Duration,

@@ -28,11 +28,13 @@ pub struct Counters {
 /// A compact resource usage sample, collected every few seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sample {
+    /// CPU time since the container started.
     pub cpu: Duration,
     /// Working set in bytes, excluding reclaimable memory.
     pub memory: u64,
     /// Bytes received on the container's own network interfaces.
     pub received: u64,
+    /// Bytes sent on the container's own network interfaces.
     pub sent: u64,
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Record {
     /// this image.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_repositories: BTreeSet<String>,
-    /// Stacks with a restricted task that fetched the complete image from a permitted source.
+    /// Stacks for which a restricted task fetched the complete image from a permitted source.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stacks: BTreeSet<String>,
 }

@@ -14,7 +14,8 @@ use super::{ImageStore, Inner};
 /// Size of an empty tar archive in bytes.
 const EMPTY_ARCHIVE_SIZE: u64 = 1024;
 
-/// Reader that fails once the caller is dropped. This allows a build to be canceled while it writes out a large sparse file.
+/// Reader that fails once `alive` can no longer be upgraded, so that a build can be canceled while it writes out a large
+/// sparse file.
 struct CancellableReader {
     reader: PipeReader,
     alive: Weak<()>,

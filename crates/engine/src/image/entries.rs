@@ -43,7 +43,7 @@ impl<R: Read> Read for LimitedReader<R> {
         let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         let mut count = self.inner.read(&mut buf[..max_len])?;
         if count == 0 && max_len > 0 {
-            // The limit only applies to headers, so a larger budget means that file data is being read.
+            // The limit exceeds `MAX_HEADER_BYTES` only while file data is being read.
             self.is_truncated |= remaining > MAX_HEADER_BYTES;
             if !self.is_truncated && self.block_offset > 0 {
                 count = max_len.min(BLOCK_SIZE - self.block_offset);

@@ -83,7 +83,7 @@ impl Records {
 }
 
 impl Inner {
-    /// The caller must hold `catalog_lock`.
+    /// Creates or amends a manifest list. The caller must hold `catalog_lock`.
     fn create_index(
         &self,
         reference: &Reference,

@@ -28,7 +28,7 @@ impl Names {
         }
     }
 
-    /// Tags are shared by all users of the node, so a restricted fetch creates none.
+    /// Applies a restriction: grants its stack access and drops the tags, because tags are shared by all users of the node.
     pub(super) fn with_restriction(self, restriction: Option<&Restriction>) -> Self {
         let Some(restriction) = restriction else { return self };
         Self { tags: BTreeSet::new(), stack: Some(restriction.stack.clone()), ..self }

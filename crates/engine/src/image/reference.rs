@@ -27,7 +27,8 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Parses and normalizes a reference. Errors identify the invalid component.
+    /// Parses and normalizes a reference. Returns [`ImageError::InvalidReference`], which identifies the invalid
+    /// component, if `text` is malformed.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |reason: &str| ImageError::InvalidReference {
             reference: text.to_owned(),

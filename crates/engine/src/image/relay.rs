@@ -15,7 +15,7 @@ use super::registry::Registry;
 use super::{ImageStore, Restriction};
 
 impl ImageStore {
-    /// Returns whether `name` is in the cluster registry, and this node may use its credentials for it under the restriction.
+    /// Returns whether `name` is in the cluster registry and `restriction` allows using this node's credentials for it.
     pub fn can_relay(&self, name: &str, restriction: Option<&Restriction>) -> bool {
         let access = self.inner.registries.with_restriction(restriction);
         Reference::parse(name)
@@ -27,8 +27,8 @@ impl ImageStore {
         Ok(self.relay_source(name).await?.manifest(None).await?.1)
     }
 
-    /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if it is not part of
-    /// that image.
+    /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if `digest` is
+    /// not part of that image.
     pub async fn relay_blob(
         &self,
         name: &str,

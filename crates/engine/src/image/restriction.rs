@@ -22,13 +22,13 @@ const TAR_BLOCK: u64 = 512;
 pub struct Restriction {
     /// The task's stack; empty if it has none.
     pub stack: String,
-    /// Whether the task may use the images that this node holds in the named repository, and this node's registry credentials.
+    /// Whether the task may use this node's cached images from the requested repository, and this node's registry credentials.
     pub repository_allowed: bool,
 }
 
 impl ImageStore {
-    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Ids are not
-    /// accepted under a restriction.
+    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Image IDs
+    /// are not accepted under a restriction.
     pub async fn get_allowed(
         &self,
         name: &str,

@@ -30,7 +30,8 @@ pub struct Writer {
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
 
 impl Writer {
-    /// Creates a writer that starts a new segment in `dir`. At least one segment is retained.
+    /// Creates a writer that starts a new segment in `dir`. `max_size` is the segment size limit in bytes; 0 disables
+    /// logging. At least one segment is retained.
     pub fn new(dir: PathBuf, max_size: u64, max_files: u32) -> Self {
         let number = segments(&dir).last().map_or(1, |last| last + 1);
         let max_files = max_files.max(1);

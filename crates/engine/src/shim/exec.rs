@@ -118,7 +118,7 @@ fn start(
     };
     drop((child_stdio, status_write, pid_write));
     let polled = poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
-    // The helper has either finished or is blocked.
+    // Once the poll returns, the helper has either finished or is stuck, so it is safe to kill.
     let kill_helper = || kill(helper, Signal::SIGKILL);
     if polled != Ok(1) {
         let _ = kill_helper();

@@ -89,7 +89,7 @@ fn supervise(plan: &Plan, run: &Path, action: &FileAction) -> Result<i32, String
             .and_then(|child| {
                 waitpid(child.pid, None).map_err(|e| format!("failed to wait for file helper: {e}"))
             });
-    // If this fails, the next helper or the removal of the container tries again.
+    // On failure, removal is retried by the next helper or when the container is deleted.
     let _ = cgroup::remove(&plan.cgroup);
     match status? {
         WaitStatus::Exited(_, code) => Ok(code),
@@ -97,7 +97,7 @@ fn supervise(plan: &Plan, run: &Path, action: &FileAction) -> Result<i32, String
     }
 }
 
-/// Runs in the child process.
+/// Sets up the container's namespaces and mounts, then performs the action. Runs in the child process.
 fn run_helper(
     plan: &Plan,
     root: &Path,

@@ -116,7 +116,8 @@ pub fn mount_on(target: &Path, device: &Device) -> Result<(), String> {
         })
 }
 
-/// Returns a device or host for an error message, redacted if it may contain credentials. Task errors are visible to viewers.
+/// Returns a device or host for an error message, redacted if it may contain credentials. Users with the viewer role can
+/// read task errors.
 fn redact(source: &str) -> &str {
     if source.contains(['@', '?', '=']) { "<redacted>" } else { source }
 }

@@ -177,7 +177,8 @@ impl Fixture {
              echo; echo done; sleep 1000",
             paths.join(" ")
         );
-        // Only tasks get secrets and user namespaces at creation, and only other containers allow `cp` before the start.
+        // Only task containers receive secrets and a user namespace at creation, and only standalone containers allow
+        // `cp` before they start.
         let spec = if case.user_namespace || !files.is_empty() {
             sh(&script)
         } else {

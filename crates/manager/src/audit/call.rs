@@ -13,7 +13,8 @@ use super::{ForwardedBy, Recorder};
 /// User name of a caller without a certificate.
 const ANONYMOUS: &str = "anonymous";
 
-/// The event of a call in progress. It is recorded exactly once, on drop, with an unknown outcome unless it was finished.
+/// Audit event for a call in progress. Recorded exactly once, on drop. The outcome is unknown unless [`Self::finish`] or
+/// [`Self::fail`] is called.
 pub struct PendingEvent {
     recorder: Recorder,
     event: AuditEvent,
@@ -43,7 +44,7 @@ impl Drop for PendingEvent {
         if !self.object.get().is_empty() {
             self.object.get().clone_into(&mut event.object);
         }
-        // Unauthenticated peers must not cause writes. The handler names the object once it has accepted their token.
+        // Unauthenticated peers must not cause writes. The handler sets the object name only after accepting the peer's token.
         if !(self.is_anonymous && event.object.is_empty()) {
             self.recorder.record(event);
         }

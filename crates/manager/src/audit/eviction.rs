@@ -13,7 +13,7 @@ use swarm_raft_store::View;
 
 use super::is_failure;
 
-/// Limit for managers' events, and again for workers' events. Each takes about 5 MB of memory.
+/// Maximum number of stored events, applied separately to manager and worker events. Each set uses about 5 MB of memory.
 const MAX_EVENTS: usize = 20_000;
 /// Number of extra events to evict, so that not every batch triggers an eviction.
 const EVICTION_MARGIN: usize = 1024;

@@ -69,7 +69,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Sorted prefixes, none of which starts with another. Only the last prefix that sorts before a string can match it.
+/// Sorted prefixes, none of which starts with another. A string can therefore only match the greatest prefix that is not
+/// greater than it.
 #[derive(Default)]
 struct Prefixes<'a>(Vec<&'a str>);
 

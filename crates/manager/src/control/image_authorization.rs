@@ -1,4 +1,4 @@
-//! Authorizes peer-to-peer image transfers. The leader decides because workers have no information about each other's tasks.
+//! Authorizes peer-to-peer image transfers. This runs on the leader because workers do not have each other's tasks.
 
 use swarm_api::{
     AuthorizeImageRequest, AuthorizeImageResponse, Node, Task, image_authorization_server, stack,

@@ -22,7 +22,7 @@ mod volume;
 use ownership::{Stacks, stack_name};
 use volume::ProtectedVolumes;
 
-/// Rejects a transaction that `client` may not commit. `None` is root on a node.
+/// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local root user.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted_client(client) {
         let (stacks, volumes) = (OnceCell::new(), OnceCell::new());
@@ -70,13 +70,13 @@ fn admin_only(client: &ApiClient, reason: &str) -> ApiError {
     ApiError::Denied(format!("{reason}: this requires an admin, and client {name} is an operator"))
 }
 
-/// An operator and the state after its transaction.
+/// Authorization context: an operator and the cluster state after its transaction.
 struct Operator<'a> {
     client: &'a ApiClient,
     view: &'a View,
-    /// Lazy, because it reads every object.
+    /// Computed lazily because it scans every object.
     stacks: OnceCell<Stacks<'a>>,
-    /// Lazy, because it reads every service.
+    /// Computed lazily because it scans every service.
     volumes: OnceCell<ProtectedVolumes<'a>>,
 }
 
@@ -131,8 +131,8 @@ impl<'a> Operator<'a> {
         })
     }
 
-    /// The object must be in one of the operator's stacks before and after the write, and a stack
-    /// that it enters must own its name.
+    /// Checks that the object is in one of the operator's stacks before and after the write. If the object enters a
+    /// stack, that stack must own its name.
     fn check_ownership<T: Stored>(
         &self,
         before: Option<&T>,

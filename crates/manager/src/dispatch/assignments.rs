@@ -40,9 +40,9 @@ pub(super) struct Scope {
     pub(super) local: bool,
     /// Whether the node may have gained its first singleton or lost its last.
     pub(super) leased: bool,
-    /// Tasks without dependencies.
+    /// IDs of changed tasks that have no dependencies.
     pub(super) tasks: BTreeSet<String>,
-    /// Endpoints of these services.
+    /// IDs of the services with changed endpoints.
     pub(super) services: BTreeSet<String>,
     /// Whether the peer list may have changed.
     pub(super) peers: bool,

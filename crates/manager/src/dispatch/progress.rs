@@ -35,7 +35,7 @@ impl Progress {
         self.version
     }
 
-    /// Records that messages up to `version` cover the first `touched` changes.
+    /// Records that messages up to `version` cover the first `change_count` changes.
     pub(super) fn record_sent(&mut self, version: u64, change_count: u64) {
         self.version = self.version.max(version);
         self.sent.push_back(SentMessage { version: self.version, change_count });

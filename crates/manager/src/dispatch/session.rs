@@ -21,7 +21,7 @@ pub(super) struct Session {
     pub(super) node_id: String,
     /// Source address of the node's connection, if available.
     pub(super) remote: Option<IpAddr>,
-    /// Canceled when the session is replaced, times out, or the leadership term is over.
+    /// Canceled when the session is replaced, times out, or the leadership term expires.
     pub(super) closed: CancellationToken,
     /// Notified when the session message may have changed.
     pub(super) renew: Notify,
@@ -233,7 +233,7 @@ impl Sessions {
         self.by_node.lock().values().cloned().collect()
     }
 
-    /// Extends all deadlines after this manager could not process heartbeats for `late`.
+    /// Extends all deadlines after this manager could not process heartbeats for `delay`.
     pub(super) fn extend_for_stall(&self, delay: Duration, grace: Duration) {
         self.all().iter().for_each(|session| session.extend_for_stall(delay, grace));
     }
@@ -256,7 +256,7 @@ mod tests {
         let sessions = Sessions::default();
         let term = CancellationToken::new();
         let silent = sessions.open("silent", None, &term, GRACE);
-        let active = sessions.open("heard", None, &term, GRACE);
+        let active = sessions.open("active", None, &term, GRACE);
         let delay = Duration::from_secs(600);
         tokio::time::advance(delay).await;
         active.extend(GRACE);

@@ -23,7 +23,7 @@ const MAX_KEYS: usize = 4;
 const KEY_BYTES: usize = 32;
 /// Maximum length of an OS or architecture name, in bytes.
 const MAX_PLATFORM_LEN: usize = 32;
-/// Upper bounds that exceed any real host and keep cluster-wide sums from overflowing.
+/// Upper bound for CPU capacity. This and the following bounds exceed any real host and keep cluster-wide sums from overflowing.
 const MAX_NANO_CPUS: i64 = 1_000_000 * 1_000_000_000;
 const MAX_MEMORY_BYTES: i64 = 1 << 50;
 const MAX_RESOURCE_COUNT: i64 = 1_000_000_000;

@@ -27,11 +27,11 @@ pub enum RequiredRole {
     Anyone,
     /// Any cluster node, acting for itself.
     Nodes,
-    /// Read access: root on a manager host, managers and all clients.
+    /// Read access: root on a manager host, managers, and API clients with any role.
     Viewers,
-    /// Deploy access: the same callers, except viewer clients.
+    /// Deploy access: root on a manager host, managers, and operator or admin API clients.
     Operators,
-    /// Full access: the same callers, but only admin clients.
+    /// Full access: root on a manager host, managers, and admin API clients.
     Admins,
     /// Raft peers. A manager certificate is sufficient unless the node is recorded as demoted, because a lagging
     /// follower may not have applied its leader's promotion yet and must accept its messages to catch up.

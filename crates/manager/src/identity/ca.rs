@@ -67,7 +67,7 @@ impl NodeCa {
         }
         if self.store.view().get::<Node>(&node_id).is_none() {
             self.check_join_limits(now)?;
-            // An anonymous call is audited only if it has an object. The join rate therefore bounds these events.
+            // Anonymous calls are audited only if an object name is set, so the join rate limit also bounds these audit events.
             audit_object.set(format!("node {}", request.hostname));
         }
         let issued = self.store.transact(self.clock.now_nanos(), |tx| {

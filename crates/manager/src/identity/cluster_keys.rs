@@ -1,7 +1,7 @@
 //! Synchronizes the keys on a manager's disk with the cluster object. Each manager notifies its node when the keys
 //! change and re-encrypts the store when the data key epoch increases.
 //!
-//! This module performs no file I/O; the node does so through [`KeyStore`] and the store through [`Sealed`].
+//! This module performs no file I/O; it delegates to [`KeyStore`] and [`EncryptedStore`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub trait KeyStore: Send + Sync + 'static {
     fn prune_data_keys(&self) -> Result<(), String>;
 }
 
-/// Data encrypted with the data key.
+/// Storage that is encrypted with the data key.
 #[tonic::async_trait]
 pub trait EncryptedStore: Send + Sync + 'static {
     /// Re-encrypts all data on disk with `new`. May be called again with the same key.

@@ -22,7 +22,8 @@ mod tests;
 /// Maximum number of cross-signed certificates retained for Docker API clients that still trust a previous root CA.
 const MAX_CROSS_SIGNED: usize = 8;
 
-/// Starts a rotation to the root CA `new`.
+/// Starts a rotation to the root CA `new`. If `new` has the key of the current root CA, cancels the rotation in
+/// progress, or fails if there is none.
 pub fn start(cluster: &mut Cluster, new: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let internal_error = |e: swarm_ca::CaError| ApiError::Internal(e.to_string());
@@ -93,6 +94,7 @@ pub struct RotationReconciler {
 }
 
 impl RotationReconciler {
+    /// Creates a reconciler for the cluster in `store`.
     pub fn new(store: Store, clock: Clock) -> Self {
         Self { store, clock }
     }

@@ -42,7 +42,8 @@ pub struct ClusterSeed {
     pub data_path_port: u32,
 }
 
-/// Creates the initial objects in an empty store. No-op if the cluster object already exists.
+/// Creates the initial objects in an empty store. No-op if the cluster object already exists. Fails if the store is
+/// empty and `seed` is `None`.
 pub async fn ensure(
     store: &Store,
     clock: &Clock,

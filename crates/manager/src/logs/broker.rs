@@ -68,7 +68,7 @@ impl Broker {
     }
 
     /// Subscribes to logs. The channel yields messages and read errors until all logs are read or, in follow mode, until
-    /// the receiver is dropped.
+    /// the receiver is dropped. Fails if the selector is empty or a reference cannot be resolved.
     pub fn subscribe(
         &self,
         request: SubscribeLogsRequest,
@@ -185,7 +185,7 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
     }
 }
 
-/// Task state that drives one subscription.
+/// State of the background task that drives one subscription.
 struct Driver {
     shared: Arc<Shared>,
     id: String,

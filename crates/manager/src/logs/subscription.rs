@@ -44,6 +44,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
+    /// Creates a subscription that sends the logs selected by `selector` to `sink`.
     pub fn new(
         id: String,
         selector: LogSelector,

@@ -47,6 +47,7 @@ const MAX_REQUEST_SIZE: usize = 8 << 20;
 /// for a slow subscriber.
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
+/// Builds the routes for all gRPC services of the manager.
 pub fn routes(inner: &Inner) -> Routes {
     let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.recorder);
     let authorizer =

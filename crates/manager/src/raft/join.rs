@@ -38,6 +38,7 @@ pub struct Remotes {
 }
 
 impl Remotes {
+    /// Creates a set from the initial addresses (`host:port`).
     pub fn new(addrs: Vec<String>) -> Self {
         let addrs = Arc::new(Mutex::new(addrs.into_iter().collect()));
         Self { addrs, changed: Arc::default() }

@@ -1,4 +1,4 @@
-//! Pool of persistent, automatically reconnecting channels to other managers, one per peer and lane.
+//! Pool of persistent, automatically reconnecting channels to other managers, one per peer and channel class.
 //!
 //! Used by `leader::proxy` and `raft::service`.
 
@@ -33,7 +33,7 @@ pub enum ChannelClass {
 }
 
 impl ChannelClass {
-    /// Returns the lane for a request from `caller` to `path`.
+    /// Returns the channel class for a request from `caller` to `path`.
     pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
         match caller {
             _ if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) => {
@@ -51,7 +51,7 @@ fn is_node(caller: &Caller) -> bool {
     caller.tier.pool() == Pool::Cluster
 }
 
-/// Addresses and channels by node ID and lane.
+/// Addresses and channels by node ID and channel class.
 type Channels = HashMap<(String, ChannelClass), (String, Channel)>;
 
 /// Channel pool. Clones are cheap and share the channels.
@@ -63,7 +63,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates an empty pool that resolves peer addresses through `book`.
+    /// Creates an empty pool that resolves peer addresses through `address_book`.
     pub fn new(credentials: Credentials, address_book: AddressBook) -> Self {
         Self { credentials, address_book, channels: Arc::default() }
     }
@@ -78,7 +78,7 @@ impl Peers {
         self.class_channel(member, ChannelClass::Local)
     }
 
-    /// Like [`Self::channel`], but uses the connection for `lane`.
+    /// Like [`Self::channel`], but uses the connection for `class`.
     pub fn class_channel(&self, member: &Member, class: ChannelClass) -> Result<Channel, CaError> {
         let (addr, key) = (self.address(member), (member.node_id.clone(), class));
         let mut channels = self.channels.lock();

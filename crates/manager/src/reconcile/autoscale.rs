@@ -60,7 +60,7 @@ impl Scaler {
         let cooldown = or_default(config.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
         let window_start = now.saturating_sub(nanos(cooldown));
         let history = self.history.entry(service.id.clone()).or_default();
-        // Keep one sample from before the window, as proof that the history covers all of it.
+        // Keep one sample from before the window to show that the history covers the entire window.
         let covered = history.iter().rposition(|(time, _)| *time <= window_start);
         history.drain(..covered.unwrap_or(0));
         history.push((now, desired));
@@ -140,7 +140,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Applies `step` unless the replica count has changed, in which case the next evaluation decides again.
+/// Applies `event` unless the replica count has changed, in which case the next evaluation decides again.
 async fn scale(
     store: &Store,
     snapshot: &Service,

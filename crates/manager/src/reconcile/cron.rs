@@ -34,6 +34,7 @@ pub(crate) struct CronSchedule {
 }
 
 impl CronSchedule {
+    /// Parses the cron expression and time zone. Fails if either is invalid or the schedule never matches.
     pub(crate) fn parse(schedule: &Schedule) -> Result<Self, ScheduleError> {
         let text = &schedule.cron;
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);

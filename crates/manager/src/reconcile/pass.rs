@@ -185,6 +185,7 @@ impl<'a> Pass<'a> {
         self.tasks.insert(id.to_owned(), None);
     }
 
+    /// Applies `edit` to the task. No-op if the task does not exist.
     pub(crate) fn edit_task(&mut self, id: &str, edit: impl FnOnce(&mut Task)) {
         let Some(pending) = self.tasks.get_mut(id) else {
             let Some(mut task) = self.view.get::<Task>(id).cloned() else { return };

@@ -170,7 +170,7 @@ impl Runner {
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
             scope.services.extend(self.waiting.iter().cloned());
         }
-        // Their dependencies may have changed.
+        // The dependencies of blocked services may have changed.
         scope.services.extend(self.blocked.iter().cloned());
         let now = self.clock.now_nanos();
         let result = self

@@ -55,6 +55,7 @@ pub(crate) fn schedule_pending(
     services.into_iter().filter(has_pending).collect()
 }
 
+/// Returns whether the task should run but has not been assigned to a node.
 pub(crate) fn is_pending(task: &Task) -> bool {
     task.should_run() && task.state() < TaskState::Assigned
 }

@@ -1,5 +1,5 @@
 //! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store, with agents that
-//! comply instantly and a clock that skips to the next wake-up time.
+//! reach the desired state instantly and a clock that skips to the next wake-up time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

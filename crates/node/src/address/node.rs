@@ -40,6 +40,7 @@ impl NodeAddresses {
         Self::resolve(&pin_detected_address(request, saved, interfaces), interfaces)
     }
 
+    /// Returns whether `settings` already contains these addresses.
     pub fn matches(&self, settings: &Settings) -> bool {
         let Settings { listen_addr, advertise_addr, data_path_addr, .. } = settings;
         self.listen.to_string() == *listen_addr

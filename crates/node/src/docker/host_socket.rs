@@ -26,7 +26,7 @@ const CONNECTIONS_PER_PEER: usize = 1024;
 /// Number of connections allowed above a read-only caller's request limit, so that its requests are rejected before its
 /// connections are.
 const EXTRA_CONNECTIONS: usize = 32;
-/// Concurrent lookups of the peer's container. Each uses a blocking thread.
+/// Maximum number of concurrent lookups of a peer's container. Each uses a blocking thread.
 const PEER_LOOKUPS: usize = 4;
 /// Connections reserved for the host's root user when the limit is reached. A new connection evicts the oldest if
 /// necessary, because commands are short-lived and streaming clients can reconnect.
@@ -50,6 +50,7 @@ pub struct HostSocket {
 }
 
 impl HostSocket {
+    /// Wraps `socket` with connection limits. `engine` identifies the container of each peer.
     pub fn new(socket: Socket, engine: Engine, budgets: &Budgets) -> Self {
         let connections = budgets.connection_limit("socket", MAX_CONNECTIONS, CONNECTIONS_PER_PEER);
         let reserve =

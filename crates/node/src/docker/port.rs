@@ -110,7 +110,7 @@ impl Port {
             return Err(rejected("swarmctl cannot use a read-only port"));
         }
         let Some(permit) = self.connections.acquire_fair(client.digest.clone()) else {
-            // Reading the request first keeps the kernel from discarding the response on close.
+            // Read the request first, so that the kernel does not discard the response on close.
             if !is_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
                 let _ = connection.write_all(TOO_MANY_CONNECTIONS).await;
                 let _ = connection.shutdown().await;

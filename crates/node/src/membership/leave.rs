@@ -148,7 +148,8 @@ fn leave_error(QuorumImpact { removal, is_role_changing }: &QuorumImpact) -> Str
               ignore this message."
             .to_owned(),
         remaining => format!(
-            "Removing this node leaves {remaining} managers out of {}. Without a Raft quorum your swarm \
+            "Removing this node leaves {remaining} managers out of {}. Without a Raft quorum \
+             your swarm \
              will be inaccessible. Demote it first, or use `--force` to suppress this message.",
             removal.managers
         ),

@@ -37,6 +37,7 @@ impl KnownManagers {
         }
     }
 
+    /// Returns this node's ID.
     pub fn local_id(&self) -> String {
         self.credentials.identity().node_id.clone()
     }
@@ -59,6 +60,7 @@ impl KnownManagers {
         self.local.lock().await.clone()
     }
 
+    /// Starts the local manager. Calls to [`Self::local`] wait until startup completes.
     pub async fn start_local(
         &self,
         config: ManagerConfig,

@@ -28,7 +28,7 @@ pub struct NodeMetrics {
     pub images: usize,
     pub image_bytes: u64,
     pub calls: Vec<(&'static str, Code, RpcStats)>,
-    /// Exceeded budgets by class of caller and resource.
+    /// Number of times a budget was exceeded, by caller class and resource.
     pub rejections: Vec<(&'static str, swarm_budget::Resource, u64)>,
     /// `None` if the node is not in a cluster.
     pub networks: Option<NetworkMetrics>,
@@ -49,7 +49,9 @@ pub struct NetworkMetrics {
 /// Resource usage of the daemon process.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessUsage {
+    /// Total user and system CPU time.
     pub cpu: Duration,
+    /// Resident memory in bytes.
     pub memory: u64,
 }
 

@@ -38,13 +38,13 @@ pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionSta
 /// The budget owner of a request on the cluster port.
 #[derive(Debug, PartialEq)]
 pub enum Owner {
-    /// The peer sent the request for itself.
+    /// The peer sent the request on its own behalf.
     Peer(Caller),
     /// A manager forwarded the request for this caller.
     Forwarded(Caller),
 }
 
-/// Returns the owner of `request`, which arrived from `peer`, and removes the header that names it.
+/// Returns the budget owner of `request`, which arrived from `peer`, and removes the caller header.
 pub fn request_owner<B>(identity: &Identity, peer: Caller, request: &mut Request<B>) -> Owner {
     let header = request.headers_mut().remove(CALLER_HEADER);
     let Identity::Node { node_id, .. } = identity else { return Owner::Peer(peer) };

@@ -1,5 +1,5 @@
-//! The mTLS port for other nodes. Anyone can connect, because a joining node has no certificate yet. Handshakes and anonymous
-//! requests run on their own threads, so a flood of them does not delay heartbeats or Raft messages.
+//! The mTLS port for other nodes. Any host can connect, because a joining node has no certificate yet. Handshakes and
+//! anonymous requests run on dedicated threads, so that a flood does not delay heartbeats or Raft messages.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::router::Router;
 const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of concurrent handshakes from one address.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
-/// Streams to an unreachable node must fail within seconds.
+/// Keepalive settings. Streams to an unreachable node must fail within seconds.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
 
@@ -38,7 +38,7 @@ pub struct ClusterPort {
     router: Mutex<Router>,
     budgets: Budgets,
     admission: Admission,
-    /// Lists the current managers.
+    /// Session state, which lists the current managers.
     session: watch::Receiver<SessionState>,
     cancel: CancellationToken,
 }
@@ -82,12 +82,14 @@ impl ClusterPort {
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
-        // The connection outlives changes of the manager list, so its settings follow the certificate. Requests check the list.
+        // The manager list may change while the connection is open, so the connection settings depend only on the
+        // certificate. Each request is checked against the list.
         let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
         let account = self.budgets.account(peer);
         let http2 = Http2 { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
         let serving = http2.serve(connection, move |request| self.handle(&info, request));
-        // A throttled connection would notice its eviction late, and hold its memory until then.
+        // Handle eviction outside the budget, because a throttled connection would detect it late and hold its memory
+        // until then.
         evicted.run_until_cancelled(serving).await;
     }
 
@@ -125,7 +127,7 @@ impl ClusterPort {
         let router = self.router.lock().clone();
         match callers::request_owner(info.caller(), self.peer(info), &mut request) {
             Owner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
-                // A manager opens such connections for its users. Their budgets limit the number.
+                // A manager opens these connections for its users, and the users' budgets limit their number.
                 info.release_permit();
                 let account = self.budgets.account(caller);
                 Either::Left(grpc::relay(account.clone(), grpc::call(account, router, request)))

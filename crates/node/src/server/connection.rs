@@ -50,7 +50,7 @@ impl Admission {
         }
     }
 
-    /// Returns `None` if too many connections of this kind are open.
+    /// Applies the connection limits and timeouts to `connection`. Returns `None` if too many connections of this kind are open.
     pub fn admit(&self, connection: Connection, remote: SocketAddr) -> Option<LimitedConnection> {
         let caller = connection.connect_info();
         let (permit, activity, lifetime): (Box<dyn Any + Send>, _, _) = match &caller {

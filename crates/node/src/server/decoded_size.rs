@@ -19,15 +19,15 @@ const PACKAGE: &str = ".swarm.v1";
 /// Services with potentially large requests. Each method takes one message named `METHODRequest`.
 const SERVICES: [&str; 7] =
     ["Audit", "Control", "Dispatcher", "Attachments", "Logs", "Usage", "Watch"];
-/// Bytes before each gRPC message: a compression flag and a big-endian length.
+/// Length in bytes of the gRPC message prefix: a compression flag and a big-endian length.
 const PREFIX_LEN: usize = 5;
 /// Maximum nesting of messages.
 const MAX_DEPTH: usize = 32;
-/// Bytes of a `String`, a `Vec` or a map, without their contents.
+/// Inline size of a `String`, `Vec` or map in bytes, excluding its contents.
 const HEADER_BYTES: usize = 24;
-/// Bytes of the largest scalar.
+/// Size of the largest scalar in bytes.
 const SCALAR_BYTES: usize = 8;
-/// A growing `Vec` doubles its capacity.
+/// Allowance for spare capacity, because a growing `Vec` doubles its capacity.
 const GROWTH_FACTOR: usize = 2;
 
 /// Message descriptors by their full names.
@@ -90,13 +90,13 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
     message.field.iter().map(size).sum()
 }
 
-/// Returns the fields of the request message of the call at `path`, if its service is checked.
+/// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
 fn request_fields(path: &str) -> Option<&'static HashMap<usize, Field>> {
     let (service, method) = path.strip_prefix("/swarm.v1.")?.split_once('/')?;
     SERVICES.contains(&service).then(|| SCHEMA.get(&format!("{PACKAGE}.{method}Request")))?
 }
 
-/// Estimates the bytes that the elements of repeated fields take after decoding. `None` if the message is malformed.
+/// Estimates the decoded size of all repeated field elements in bytes. Returns `None` if the message is malformed.
 fn estimate(fields: &HashMap<usize, Field>, mut data: &[u8], depth: usize) -> Option<usize> {
     let (depth, mut total) = (depth.checked_sub(1)?, 0);
     while !data.is_empty() {
@@ -193,7 +193,7 @@ mod tests {
     async fn rejects_small_request_that_decodes_to_gigabytes() {
         let empty_services = [0x12_u8, 0].repeat(1_000_000);
         assert_eq!(send(framed(&empty_services)).await, Err(Code::ResourceExhausted));
-        // The decoder would read a second message too, and an element that overruns its parent.
+        // Reject a second message and an element that overruns its parent, because the decoder would read both.
         let second = [framed(&[]), framed(&empty_services)].concat();
         assert_eq!(send(second).await, Err(Code::InvalidArgument));
         assert_eq!(send(framed(&[0x12, 2, 0x0a, 2, 0x0a, 0])).await, Err(Code::InvalidArgument));

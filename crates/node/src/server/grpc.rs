@@ -1,4 +1,4 @@
-//! Serves gRPC on one connection. HTTP/2 settings, thread pool and budget all follow from the caller's account.
+//! Serves gRPC on one connection. The caller's account determines the HTTP/2 settings, the thread pool and the budget.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -26,14 +26,14 @@ use super::decoded_size;
 
 /// Requests still in progress this long after shutdown began are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// A join needs one stream.
+/// Maximum number of concurrent streams on an anonymous connection. A join needs only one.
 const ANONYMOUS_STREAMS: u32 = 4;
-/// Largest header list of an anonymous request, in bytes.
+/// Maximum header list size of an anonymous request, in bytes.
 const ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
-/// The protocol's initial flow control window, in bytes: it bounds request data that no handler has read.
+/// Default HTTP/2 flow control window in bytes. Bounds the request data that no handler has read yet.
 const SMALL_WINDOW: u32 = 65_535;
-/// Connection window of read-only callers, in bytes. The `h2` crate counts each unread small frame as 512 bytes of it and closes
-/// the connection above that, so it must cover one frame for each stream.
+/// Connection window for read-only callers, in bytes. The `h2` crate charges 512 bytes for each unread small frame and
+/// closes the connection if the window is exceeded, so the window must cover one frame per stream.
 const READ_ONLY_WINDOW: u32 = 256 << 10;
 /// Response bytes buffered per stream for callers with a small budget.
 const SMALL_SEND_BUFFER: usize = 16 << 10;
@@ -47,12 +47,12 @@ pub struct Keepalive {
     pub timeout: Duration,
 }
 
-/// The settings of one connection.
+/// HTTP/2 server settings for one connection.
 pub struct Http2 {
-    /// Charged for the connection and its stream tasks.
+    /// Account that is charged for the connection and its stream tasks.
     pub account: Account,
     pub keepalive: Option<Keepalive>,
-    /// Starts a graceful shutdown.
+    /// Starts a graceful shutdown when canceled.
     pub cancel: CancellationToken,
 }
 
@@ -107,7 +107,7 @@ impl Http2 {
     }
 }
 
-/// Spawns the task of each stream as work of the connection's caller.
+/// Executor that charges each stream's task to the connection's caller.
 #[derive(Clone)]
 struct StreamExecutor(Account);
 
@@ -138,9 +138,9 @@ where
     }
 }
 
-/// Produces `response` and its body in a task of `account`, and relays the frames. Forwarded requests need this because
-/// they arrive on a manager's connection, which shares threads with heartbeats. The task is aborted when the result is
-/// dropped.
+/// Runs `response` and polls its body in a task charged to `account`, and relays the frames. Forwarded requests need
+/// this because they arrive on a manager's connection, which shares threads with heartbeats. The task is aborted when
+/// the result is dropped.
 pub async fn relay(
     account: Account,
     response: impl Future<Output = Response<Body>> + Send + 'static,

@@ -22,7 +22,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Returns the owner of this process's budget. All processes outside of containers share one per tier.
+    /// Returns the budget owner for this process. All host processes share one budget per tier.
     pub fn caller(&self, tier: Tier) -> Caller {
         match &self.container {
             Some(id) => Caller::new(tier, format!("container {id}")),

@@ -17,6 +17,7 @@ pub const FILE: &str = "store.key";
 /// Length of the little-endian epoch that precedes the keys.
 const EPOCH_BYTES: usize = 8;
 
+/// Contents of the store key file.
 #[derive(Debug)]
 pub struct DataKeyFile {
     /// Cluster epoch for which the newest key was generated.

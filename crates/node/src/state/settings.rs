@@ -93,6 +93,7 @@ impl Settings {
         serde_json::from_slice(&bytes).map(Some).map_err(corrupt)
     }
 
+    /// Writes the settings and their backup to `dir`.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         let json = serde_json::to_vec_pretty(self)?;
         file::write(dir, FILE, &json)?;

@@ -235,11 +235,13 @@ impl Vault {
         self.open(name, &self.keys())
     }
 
+    /// Writes a secret atomically. The secret is wrapped if autolock is enabled.
     pub fn write(&self, name: &str, plain: &[u8]) -> Result<(), VaultError> {
         let state = self.state.lock();
         self.put(name, plain, state.lock.as_ref().and_then(|l| l.keys.first()))
     }
 
+    /// Deletes a secret. Succeeds if it does not exist.
     pub fn remove(&self, name: &str) -> Result<(), VaultError> {
         match fs::remove_file(self.dir.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),

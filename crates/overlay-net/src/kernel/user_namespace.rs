@@ -39,7 +39,7 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     candidates.into_iter().find(|base_uid| !in_use.contains(base_uid))
 }
 
-/// Creates a network namespace in a new user namespace mapped to host IDs starting at `first`. Only call this from a
+/// Creates a network namespace in a new user namespace mapped to host IDs starting at `base_uid`. Only call this from a
 /// short-lived thread, because it blocks the thread's signals.
 ///
 /// Creating a user namespace requires a single-threaded process. The helper process never blocks and shares the file

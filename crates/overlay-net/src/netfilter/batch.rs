@@ -132,6 +132,7 @@ impl Batch {
         self.push(DELETE_TABLE, 0, |body| body.string(NFTA_TABLE_NAME, TABLE));
     }
 
+    /// Adds a chain. If `hook` is set, the chain is a base chain attached to that hook.
     pub fn chain(&mut self, name: &str, hook: Option<Hook>) {
         self.push(NEW_CHAIN, NLM_F_CREATE, |body| {
             body.string(NFTA_CHAIN_TABLE, TABLE);
@@ -161,6 +162,7 @@ impl Batch {
         });
     }
 
+    /// Appends a rule to `chain`.
     pub fn rule(&mut self, chain: &str, rule: &Rule) {
         self.push(NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, |body| {
             body.string(NFTA_RULE_TABLE, TABLE);

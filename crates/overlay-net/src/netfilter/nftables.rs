@@ -19,8 +19,8 @@ const GET_GENERATION: u16 = nftables(libc::NFT_MSG_GETGEN);
 /// An nftables connection for one namespace, with the state of the last committed transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Nftables {
-    // Held from request until the complete response is read, so that the response to a canceled caller is never
-    // delivered to the next caller.
+    // Locked from sending a request until the complete response is read, so that the response to a canceled caller is
+    // never delivered to the next caller.
     socket: Arc<Mutex<Socket>>,
     committed: Option<CommitState>,
 }

@@ -91,6 +91,7 @@ impl Buffer {
         &self.0
     }
 
+    /// Appends bytes without an attribute header or padding.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.0.extend(bytes);
     }
@@ -106,6 +107,7 @@ impl Buffer {
         self.attribute(kind, &value.to_be_bytes());
     }
 
+    /// Appends a NUL-terminated string attribute.
     pub fn string(&mut self, kind: u16, value: &str) {
         self.attribute_header(kind, value.len() + 1);
         self.0.extend(value.as_bytes());
@@ -113,6 +115,7 @@ impl Buffer {
         self.pad();
     }
 
+    /// Appends a nested attribute. `body` writes the inner attributes.
     pub fn nested(&mut self, kind: u16, body: impl FnOnce(&mut Self)) {
         let start = self.0.len();
         self.attribute_header(kind | NLA_F_NESTED, 0);

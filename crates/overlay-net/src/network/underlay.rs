@@ -30,7 +30,7 @@ pub fn encapsulation(encrypted: bool) -> (&'static str, u32) {
     }
 }
 
-/// This node's view of the underlay network.
+/// Cached MTU information for the underlay network.
 #[derive(Debug)]
 pub(crate) struct Underlay {
     cache: Mutex<Cache>,

@@ -88,7 +88,8 @@ impl VethLink<'_> {
         Ok(())
     }
 
-    /// Must be called in the network's namespace. Leaves the calling thread in the sandbox's namespace.
+    /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves the calling thread in
+    /// the sandbox's namespace.
     fn create_in_current_ns(&self, inner: &NetNs) -> Result<u32> {
         let (name, eth) = (self.name(), naming::eth(self.position));
         let operation =

@@ -20,8 +20,8 @@ use crate::uplink;
 const PORTS: &str = "ports";
 /// Map of ports published on a specific host address.
 const ADDRESS_PORTS: &str = "address-ports";
-/// Timeout policy with the maximum idle timeout. It prevents the host from expiring a connection before the network
-/// namespace, which has its own timeouts.
+/// Timeout policy with the maximum idle timeout, so that the host never expires a connection earlier than the network
+/// namespace does.
 const MAX_IDLE_POLICY: &str = "max-idle";
 
 const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
@@ -43,7 +43,7 @@ pub(crate) struct HostRules {
     pub active: bool,
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
-    /// `None` until the other nodes have been received.
+    /// Underlay configuration, or `None` until the node list is received.
     pub data_path: Option<DataPath>,
 }
 

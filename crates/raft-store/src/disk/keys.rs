@@ -32,7 +32,7 @@ impl DataKeys {
         self
     }
 
-    /// Parses the output of [`Self::bytes`]. Returns `None` if the input is empty or not a multiple of the key length.
+    /// Parses the output of [`Self::to_bytes`]. Returns `None` if the input is empty or not a multiple of the key length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, remainder) = bytes.as_chunks::<DATA_KEY_BYTES>();
         let is_valid = remainder.is_empty() && !keys.is_empty();

@@ -119,6 +119,7 @@ fn entry_size(entry: &Entry) -> usize {
     }
 }
 
+/// Returns the encryption context that binds a record to its log index.
 fn entry_context(index: u64) -> [u8; 12] {
     let mut context = *b"log\0........";
     context[4..].copy_from_slice(&index.to_be_bytes());

@@ -24,6 +24,7 @@ use super::{
 #[error("failed to decode {0}")]
 pub(crate) struct WireError(pub(crate) &'static str);
 
+/// Term and index of a log entry.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Position {
     #[prost(uint64, tag = "1")]
@@ -48,6 +49,7 @@ pub(crate) struct VoterSet {
     pub(crate) ids: Vec<u64>,
 }
 
+/// Raft membership: the voter sets (two during joint consensus) and all members.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Group {
     #[prost(message, repeated, tag = "1")]

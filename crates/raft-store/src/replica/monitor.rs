@@ -74,7 +74,7 @@ impl Replica {
         let (replica, consensus) = (self.clone(), consensus.clone());
         let cancel = self.0.cancel.clone();
         self.0.tasks.spawn(cancel.run_until_cancelled_owned(async move {
-            // Another task is already completing the change.
+            // If the lock is held, another task is already completing the change.
             let Ok(_guard) = replica.0.membership_lock.try_lock() else { return };
             if let Err(error) = consensus.finish_joint_consensus().await {
                 tracing::debug!(%error, "failed to complete membership change");

@@ -25,12 +25,13 @@ use crate::tables::subscription::Publisher;
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// Maximum attempts for a transaction that is invalidated by a failed base. Only membership and leader changes cause
-/// this, so retries are rare.
+/// Maximum number of attempts for a transaction that depends on a command that failed. Only membership and leader
+/// changes cause this, so retries are rare.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction that does not fit is
-/// run again, which would otherwise repeat slow reconciler transactions whenever thousands of agents report.
+/// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction that does not fit in
+/// the open batch must run again, so a lower limit would repeat slow reconciler transactions whenever thousands of
+/// agents report status.
 const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 
 /// Number of runtime yields without a new transaction before a batch is proposed. Callers that just received a response

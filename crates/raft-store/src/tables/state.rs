@@ -213,7 +213,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn table(&self, kind: Kind) -> &Table {
-        // Kinds are numbered consecutively from 0 to `KINDS - 1`.
+        // Kinds are numbered consecutively from 0 to `KIND_COUNT - 1`.
         &self.tables[kind as usize]
     }
 

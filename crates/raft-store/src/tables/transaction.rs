@@ -52,7 +52,8 @@ impl Transaction {
         &self.working
     }
 
-    /// Creates an object. The caller must set its ID.
+    /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the ID or name is in use,
+    /// and [`StoreError::Invalid`] if the ID is empty or too long.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let already_exists =
             |name: &str| StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() };
@@ -86,7 +87,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Removes an object.
+    /// Removes an object. Returns [`StoreError::NotFound`] if it does not exist.
     pub fn remove<T: Stored>(&mut self, id: &str) -> Result<(), StoreError> {
         self.existing::<T>(id)?;
         let before = self.state().remove(T::KIND, id);

@@ -96,7 +96,7 @@ impl View {
         changes.map(|(old, new)| (old.and_then(downcast), new.and_then(downcast)))
     }
 
-    /// Returns the number of objects of kind `T`.
+    /// Returns the number of objects of kind `T`, including objects that are pending deletion.
     pub fn count<T: Stored>(&self) -> usize {
         self.0.table(T::KIND).len()
     }

@@ -19,7 +19,7 @@ use crate::fake_cluster::FakeCluster;
 
 type CallFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// Returns a gRPC service backed by `world`.
+/// Returns a gRPC service backed by `cluster`.
 pub fn service(
     cluster: FakeCluster,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = CallFuture>

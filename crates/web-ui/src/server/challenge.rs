@@ -24,6 +24,7 @@ const MAX_CHALLENGE_LEN: usize = 128;
 pub struct Proof {
     /// The client certificate, in PEM.
     pub certificate: String,
+    /// The signed message, which contains the host name and the challenge.
     pub message: String,
     /// ECDSA signature of the message, as `r` followed by `s`.
     pub signature: Vec<u8>,
@@ -88,7 +89,8 @@ impl Challenges {
         format!("{}.{}.{}", self.server, self.started_at.elapsed().as_secs(), random_id())
     }
 
-    /// Marks a challenge that `client` has signed as used.
+    /// Marks a challenge that `client` has signed as used. Fails if the challenge is invalid, expired or already used,
+    /// or if the client has logged in too often.
     pub fn redeem(&self, challenge: &str, client: &str) -> Result<(), LoginError> {
         let mut used = self.used.lock();
         let now = self.started_at.elapsed();

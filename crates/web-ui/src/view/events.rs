@@ -22,6 +22,7 @@ struct Event {
     text: Markup,
 }
 
+/// Renders the most recent events, newest first.
 pub fn render(cluster: &Cluster) -> PageContent {
     let tasks = cluster.tasks.values().filter_map(|task| task_event(cluster, task));
     let nodes = cluster.nodes.values().filter_map(node_event);

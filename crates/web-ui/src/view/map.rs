@@ -23,6 +23,7 @@ const MAX_PROBLEMS: usize = 6;
 /// Maximum total number of tasks for labeled blocks. Larger clusters use plain squares.
 const MAX_LABELED_TASKS: usize = 240;
 
+/// Renders the cluster map.
 pub fn render(cluster: &Cluster) -> PageContent {
     let mut by_node: HashMap<&str, Vec<&Task>> = HashMap::new();
     for task in cluster.tasks.values().filter(|task| is_on_map(task)) {
@@ -31,7 +32,7 @@ pub fn render(cluster: &Cluster) -> PageContent {
     }
     by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
     let density = density(cluster.nodes.len(), &by_node);
-    // A few nodes share the width of the page.
+    // In small clusters, the node columns share the page width.
     let width_class = match cluster.nodes.len() {
         count if count <= DETAILED_LIMITS.1 => format!(" nodes-{count}"),
         _ => String::new(),
@@ -198,7 +199,7 @@ fn problems(cluster: &Cluster) -> Markup {
     }
 }
 
-/// Returns whether the service is blocked rather than converging, and its list item.
+/// Returns whether the service is blocked (as opposed to converging), together with its list item.
 fn problem_row(status: &ServiceStatus<'_>) -> (bool, Markup) {
     let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors());
     let is_blocked = !errors.is_empty() || status.service.is_update_paused();

@@ -14,6 +14,7 @@ use crate::cluster::{Cluster, created_index};
 
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
+/// Renders the page for the node with the given ID.
 pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(node) = cluster.nodes.get(id) else {
         let text = "This node is no longer part of the cluster.";

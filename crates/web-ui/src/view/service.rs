@@ -11,6 +11,7 @@ use super::task::{Column, table};
 use crate::cluster::Cluster;
 use crate::cluster::service_status::ServiceStatus;
 
+/// Renders the page for the service with the given name.
 pub fn render(cluster: &Cluster, name: &str) -> PageContent {
     let Some(service) = cluster.service(name) else {
         let not_found = html! {

@@ -17,6 +17,7 @@ use crate::cluster::task_style::is_on_map;
 /// Maximum number of task blocks per service. Larger services show only the task count.
 const MAX_BLOCKS: usize = 24;
 
+/// Renders one service table per stack.
 pub fn render(cluster: &Cluster) -> PageContent {
     let groups = cluster.tasks_by_service();
     let mut content = PageContent::new("services");

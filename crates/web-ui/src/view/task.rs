@@ -104,6 +104,7 @@ pub fn table(cluster: &Cluster, title: &str, tasks: &[&Task], columns: &[Column]
     }
 }
 
+/// Renders the page for the task with the given ID.
 pub fn render(cluster: &Cluster, id: &str) -> PageContent {
     let Some(task) = cluster.tasks.get(id) else {
         let text =

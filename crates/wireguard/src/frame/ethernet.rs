@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub const ETHERNET: usize = 14;
 /// IPv6 header length in bytes.
 pub const IPV6: usize = 40;
+/// IP protocol number of TCP.
 pub const TCP: u8 = 6;
+/// IP protocol number of UDP.
 pub const UDP: u8 = 17;
 /// UDP header length in bytes.
 pub const UDP_HEADER: usize = 8;

@@ -76,6 +76,7 @@ impl Tunnel {
         self.ready.load(Ordering::Relaxed)
     }
 
+    /// Locks the tunnel for encryption and decryption.
     pub fn session(&self) -> Session<'_> {
         Session { tunnel: self, tunn: self.tunn.lock() }
     }
@@ -91,6 +92,7 @@ impl Session<'_> {
         }
     }
 
+    /// Decrypts a datagram into `out`.
     pub fn decrypt<'b>(
         &mut self,
         from: IpAddr,

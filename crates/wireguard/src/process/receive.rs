@@ -38,7 +38,7 @@ impl<'a> Receiver<'a> {
         Self { process, socket, buffers }
     }
 
-    /// Receives up to `calls` batches, stopping early after a large one.
+    /// Receives up to `max_batches` batches, stopping early after a large one.
     pub fn receive_batches(&mut self, max_batches: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);

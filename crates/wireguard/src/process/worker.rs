@@ -1,6 +1,6 @@
 //! Packet worker threads. Each worker serves several TAP devices, and the first one serves the UDP socket. A worker
 //! processes a few packets from each source in turn, so that a stream's acknowledgments are handled by the sending
-//! thread while it is still awake.
+//! thread before it blocks.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,7 +14,7 @@ use super::receive::{Buffers, Receiver};
 use super::tap::Sender;
 use super::{Process, spawn};
 
-/// Maximum number of workers. More would only contend, because packets to a peer are encrypted sequentially.
+/// Maximum number of workers. More would only add lock contention, because packets to a peer are encrypted sequentially.
 const MAX_WORKERS: usize = 8;
 /// Maximum number of small packets read from one device or the socket per turn. A large packet finishes the turn so that
 /// the next worker can start on it early.

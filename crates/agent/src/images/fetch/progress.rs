@@ -31,6 +31,7 @@ impl<'a> Progress<'a> {
         Self { messages, state: Mutex::new(state) }
     }
 
+    /// Records the progress of a blob and sends a message if [`INTERVAL`] has elapsed.
     pub fn update(&self, step: &PullProgress) {
         let mut state = self.state.lock();
         let is_unpacking = step.step == PullStep::Unpacking;

@@ -36,7 +36,7 @@ pub async fn check_and_label(
         if !is_by_operator || name.is_empty() {
             continue;
         }
-        // The engine reports a volume that cannot be read when it mounts it.
+        // If the volume cannot be read, the engine reports the error at mount time.
         let Ok(volume) = engine.volumes().get(name.as_str()).await else { continue };
         if volume.labels.contains_key(ADMIN_ONLY_LABEL) {
             return Err(SpecError::AdminOnlyVolume(volume.name));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use swarm_api::template::TemplateError;
 
+/// Error returned when a task spec cannot be converted to a container spec.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
     #[error(transparent)]

@@ -23,6 +23,8 @@ pub struct Files<'a> {
 type Values<'a> = HashMap<(Source, &'a str), &'a [u8]>;
 
 impl<'a> Files<'a> {
+    /// Returns the secret files followed by the config files. Fails if a payload is missing, a template cannot be
+    /// expanded, or a UID or GID is invalid.
     pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
         let values = self.values();
         let secrets = self.spec.secrets.iter().map(|s| {

@@ -63,6 +63,8 @@ pub struct NetworkFlags {
 }
 
 impl NetworkFlags {
+    /// Adds the flags to the container config `config` and the `HostConfig` object `host`. Fails if a port or network is
+    /// invalid.
     pub fn apply(&self, config: &mut Value, host: &mut Value) -> Result<()> {
         let mut exposed = BTreeMap::new();
         let mut bindings: BTreeMap<String, Vec<Value>> = BTreeMap::new();

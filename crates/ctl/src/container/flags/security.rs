@@ -51,6 +51,8 @@ pub struct SecurityFlags {
 }
 
 impl SecurityFlags {
+    /// Adds the flags to the `HostConfig` object `host`. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp
+    /// profile cannot be read.
     pub fn apply(&self, host: &mut Value) -> Result<()> {
         let (names, paths): (Vec<_>, Vec<_>) =
             self.device.iter().partition(|device| !device.starts_with('/') && device.contains('='));

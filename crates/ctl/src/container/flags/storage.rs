@@ -31,6 +31,7 @@ pub struct StorageFlags {
 }
 
 impl StorageFlags {
+    /// Adds the flags to the `HostConfig` object `host`. Fails if a relative mount source cannot be resolved.
     pub fn apply(&self, host: &mut Value) -> Result<()> {
         let binds =
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;

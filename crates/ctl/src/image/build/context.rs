@@ -14,8 +14,9 @@ use super::{DOCKERFILE, STDIN_PATH};
 
 /// Upload buffer size in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// Extended attribute that stores file capabilities, and its maximum size in bytes.
+/// Extended attribute that stores file capabilities.
 const CAPABILITY_XATTR: &str = "security.capability";
+/// Maximum size of the capability attribute in bytes.
 const MAX_CAPABILITY_LEN: usize = 64;
 const IGNORE_FILE: &str = ".dockerignore";
 /// Archive name for a Dockerfile that is not part of the context.
@@ -26,8 +27,9 @@ pub struct BuildContext {
     /// `None` if the build has only a Dockerfile.
     dir: Option<PathBuf>,
     ignore: Ignore,
-    /// Dockerfile contents, and the file's name in the archive.
+    /// Dockerfile contents.
     pub dockerfile: String,
+    /// Name of the Dockerfile in the archive.
     pub dockerfile_name: String,
 }
 

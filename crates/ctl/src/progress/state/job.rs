@@ -20,7 +20,7 @@ impl ProgressState {
             RunState::Failed => Status::Failed(format!("job failed: {}", run.message)),
             RunState::Replaced => Status::Failed(format!("job terminated early: {}", run.message)),
             RunState::Active => {
-                // No attempt limit here: the manager reports when the attempts are exhausted.
+                // Ignore the attempt limit, because the manager reports when the attempts are exhausted.
                 let unlimited = RestartPolicy {
                     condition: RestartCondition::OnFailure.into(),
                     ..Default::default()

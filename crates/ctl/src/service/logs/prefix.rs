@@ -22,6 +22,7 @@ pub struct NameCache {
 }
 
 impl NameCache {
+    /// Fetches the node hostnames and the tasks of the selected services.
     pub async fn load(client: &Client, selector: &LogSelector) -> Result<Self> {
         let mut names = NameCache::default();
         let request = ListTasksRequest {

@@ -36,7 +36,7 @@ pub enum Scope {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     pub scope: Scope,
-    /// Whether to include tasks that have been replaced.
+    /// Whether to include terminated tasks that have been replaced.
     pub include_terminated: bool,
 }
 

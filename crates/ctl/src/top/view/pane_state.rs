@@ -15,8 +15,9 @@ pub struct PaneState {
     pub column: usize,
     /// Whether the default sort order of the column is reversed.
     pub is_reversed: bool,
-    /// ID of the selected row. `last_index` is its last position.
+    /// ID of the selected row.
     selected_id: String,
+    /// Last position of the selected row, used if the row no longer exists.
     last_index: usize,
 }
 

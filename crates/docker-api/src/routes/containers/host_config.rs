@@ -11,7 +11,7 @@ use super::network_settings::default_network_mode;
 /// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: &[&str] = &["Mounts", "Tmpfs"];
 
-/// Keys for settings that this engine does not support, grouped by the default value that Docker reports.
+/// Unsupported keys that default to `null`.
 const NULL_KEYS: &[&str] = &[
     "Binds",
     "BlkioDeviceReadBps",
@@ -29,8 +29,10 @@ const NULL_KEYS: &[&str] = &[
     "OomKillDisable",
     "VolumesFrom",
 ];
+/// Unsupported keys that default to an empty string.
 const EMPTY_KEYS: &[&str] =
     &["Cgroup", "ContainerIDFile", "CpusetMems", "Isolation", "PidMode", "UTSMode", "VolumeDriver"];
+/// Unsupported keys that default to 0.
 const ZERO_KEYS: &[&str] = &[
     "BlkioWeight",
     "CpuCount",
@@ -97,7 +99,7 @@ pub fn host_config(container: &ContainerState) -> Value {
         .build()
 }
 
-/// Overrides the values in `doc` with the values from the create request.
+/// Overrides the values in `builder` with the values from the create request.
 fn merge_requested(builder: ObjectBuilder, requested: &Value) -> ObjectBuilder {
     let defaults = builder.build();
     let Value::Object(defaults) = defaults else { return ObjectBuilder::default() };

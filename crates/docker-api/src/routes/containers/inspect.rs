@@ -73,7 +73,7 @@ impl<'c> Summary<'c> {
             }),
             created: container.created_at / 1_000_000_000,
             ports: net_state.port_list(container),
-            // Docker leaves out a size of 0.
+            // Docker omits a size of 0.
             size_rw: size.map(|size| size.writable).filter(|bytes| *bytes > 0),
             size_root_fs: size.map(Size::total),
             labels: container.labels(),

@@ -13,6 +13,7 @@ use crate::query::Query;
 /// Docker's default comment for an imported image.
 const DEFAULT_COMMENT: &str = "Imported from -";
 
+/// Imports the archive in `body` and streams the new image ID.
 pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
     let (new_image, images) = (parse_options(query), api.engine().images().clone());
     let task_api = api.clone();

@@ -7,6 +7,7 @@ use swarm_engine::image::{History, Image, Origin};
 
 use super::list::unix_seconds;
 
+/// Builds the inspect response for an image.
 pub fn inspect_response(image: &Image, origin: Origin) -> Value {
     let config = &image.config;
     let list = |list: &[String]| if list.is_empty() { Value::Null } else { json!(list) };

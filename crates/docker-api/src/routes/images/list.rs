@@ -77,6 +77,7 @@ pub fn unix_seconds(created: Option<&str>) -> i64 {
     created.and_then(swarm_docker_types::time::parse).map_or(0, |time| time.seconds)
 }
 
+/// Returns the image's entry in list and disk usage responses.
 pub fn summary(image: &ImageSummary) -> Value {
     json!({
         "Id": image.id,

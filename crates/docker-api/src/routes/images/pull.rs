@@ -18,6 +18,7 @@ use crate::routes::events::strip_tag;
 /// Length of a truncated digest.
 const SHORT_DIGEST_LEN: usize = 12;
 
+/// Pulls an image and streams the progress. Fails if the name has no tag or digest.
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = join_reference(query.get("fromImage"), query.get("tag"));
     let platform = platform_param(query)?;

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::routes::events::strip_tag;
 
+/// Pushes the matching local tags and streams the progress. Fails with 404 if no tag matches.
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
     reject_platform(query)?;
     let name = join_reference(name, query.get("tag"));

@@ -28,6 +28,7 @@ const REPORT_INTERVAL_BYTES: u64 = 256 * 1024;
 /// Maximum number of chunks queued for the writer. Each chunk is typically a few kilobytes.
 const QUEUE_CAPACITY: usize = 64;
 
+/// Download of a single blob from a registry into the content store.
 pub(super) struct Download<'a> {
     pub registry: &'a Registry,
     pub blob: &'a Descriptor,

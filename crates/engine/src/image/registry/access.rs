@@ -134,7 +134,7 @@ impl Route {
 }
 
 impl RegistryAccess {
-    /// Returns the settings for restricted requests.
+    /// Returns a copy of the settings with node credentials disabled if `restriction` does not allow the repository.
     pub(in crate::image) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
         let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
         Self { node_credentials: self.node_credentials && is_allowed, ..self.clone() }

@@ -8,7 +8,7 @@ use std::path::{Component, Path};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use tar::{Archive, EntryType};
 
-/// Extracts an archive into `directory`. Fails with [`ErrorKind::ReadOnlyFilesystem`] if that is on a read-only mount.
+/// Extracts an archive into `directory`. Fails with [`ErrorKind::ReadOnlyFilesystem`] if the directory is on a read-only mount.
 pub fn unpack(mut input: impl Read, directory: &Path, keep_owners: bool) -> io::Result<()> {
     check_destination(directory)?;
     let mut archive = Archive::new(&mut input);

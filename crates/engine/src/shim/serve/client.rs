@@ -34,6 +34,7 @@ pub enum Role {
     Done,
 }
 
+/// Client connection and its buffered input and output.
 pub struct Client {
     pub stream: UnixStream,
     pub role: Role,

@@ -43,8 +43,9 @@ pub struct FirstProcess<'a> {
 }
 
 impl FirstProcess<'_> {
-    /// Notifies `parent` once the mounts exist and waits for its hooks, then notifies it again once the container can be started.
-    /// Returns an exit code only if the parent has failed, which reports its own error.
+    /// Sets up the container and executes its command. Notifies `parent` after mounting, waits for the parent's hooks,
+    /// and notifies it again when the container is ready to start. Returns an exit code only if the parent has failed;
+    /// the parent reports that error.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
         let filesystem = self.or_fail(self.mount(stdio, sources).map_err(failure));
         if parent.notify().and_then(|()| parent.wait()).is_err() {

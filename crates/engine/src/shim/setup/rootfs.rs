@@ -121,7 +121,7 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
     }
 }
 
-/// Mounts the writable directory of an image without layers, `nodev` like the overlay.
+/// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
 fn bind(source: &Path, target: &Path) -> Result<(), String> {
     let flags = libc::MOUNT_ATTR_NODEV;
     Tree::open(source, false, Attributes { flags, private: true, user_namespace: None })

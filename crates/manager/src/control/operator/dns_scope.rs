@@ -29,7 +29,7 @@ pub fn refresh(client: Option<&ApiClient>, before: Option<&Service>, after: &mut
             after.dns_scope = Some(build_scope(after, granted));
         }
     } else if let Some(before) = before.filter(|before| before.dns_scope.is_some()) {
-        // A name from an earlier revision may be an operator's, so a rollback adds no grants.
+        // Names from earlier revisions may have been set by an operator, so a rollback does not add grants.
         let history = before.history.iter().filter_map(|revision| revision.spec.as_ref());
         let earlier = history.chain(old_spec).chain(&before.previous_spec);
         let (earlier, mut granted): (BTreeSet<Name>, _) =
@@ -58,7 +58,7 @@ pub fn restrict_task(
     Ok(())
 }
 
-/// Returns the names that admins have given to a service: all of them while it has no scope.
+/// Returns the names that admins have granted to a service. For a service without a scope, these are all of its declared names.
 fn granted_names(service: &Service) -> BTreeSet<Name> {
     match &service.dns_scope {
         Some(scope) => {
@@ -112,8 +112,8 @@ fn exported_names(service: &Service) -> BTreeSet<String> {
     granted.chain(owned_names(service).cloned()).collect()
 }
 
-/// Rejects a newly exported name that a service of another stack exports too, if one of the two
-/// has it through its stack's prefix. It does not matter which service was created first.
+/// Rejects a newly exported name that is also exported by a service in another stack, if either service owns the name
+/// through its stack prefix. The result does not depend on creation order.
 pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
     let mut added: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
     for (before, after) in tx.changes::<Service>() {

@@ -29,7 +29,7 @@ pub fn named_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.r#type() == Type::Volume && !mount.source.is_empty())
 }
 
-/// A name that a stack uses.
+/// Named object or volume that belongs to a stack.
 struct Member<'a> {
     id: &'a str,
     stack: &'a str,
@@ -160,13 +160,13 @@ fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &s
     })
 }
 
-/// Splits a name template into the text before its first action, and whether it has an action.
+/// Returns the text before the first template action in `name`, and whether `name` contains an action.
 pub fn literal_prefix(name: &str) -> (&str, bool) {
     // `{{-` also trims the white space before it.
     name.split_once("{{").map_or((name, false), |(literal, _)| (literal.trim_end(), true))
 }
 
-/// Whether a name, which may be a template, can start with the prefix of `stack`.
+/// Returns whether a name, which may be a template, can start with the prefix of `stack`.
 pub fn may_have_prefix(name: &str, stack: &str) -> bool {
     let (literal, is_template) = literal_prefix(name);
     let head = stack.get(..literal.len());

@@ -145,7 +145,7 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Returns the number of /24 blocks that the explicit subnets of a network occupy. Admin-only networks do not count.
+/// Returns the number of /24 blocks that a network's explicit subnets occupy, or 0 for an admin-only network.
 fn subnet_blocks(network: &Network) -> u64 {
     if network.spec.as_ref().and_then(grant::restricted_network_setting).is_some() {
         return 0;

@@ -78,8 +78,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Denies a new ingress port that a process on a node listens on: the service would receive
-    /// that process's connections.
+    /// Denies a new ingress port on which a host process is listening, because the service would intercept that
+    /// process's connections.
     fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
         let old_ports = before.map_or(&[][..], Service::ports);
         let is_in_use = |port: &&PortConfig| {
@@ -104,7 +104,8 @@ impl Operator<'_> {
         configs.try_for_each(|config| check_access(self.client, config))
     }
 
-    /// Networks without a stack are shared by all stacks. Predefined networks have no object.
+    /// Checks that the operator may use a network. Networks without a stack are shared by all stacks, and predefined
+    /// networks are not stored objects.
     fn check_network_use(&self, id: &str) -> Result<(), ApiError> {
         let is_shared = |n: &&Network| stack_name(*n).is_empty() && !stack::is_system(n.labels());
         let owned = self.view.get::<Network>(id).filter(|network| !is_shared(network));

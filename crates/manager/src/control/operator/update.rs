@@ -6,8 +6,8 @@ use swarm_api::*;
 use super::restricted_client;
 use crate::error::ApiError;
 
-/// Whether an update only scales or restarts the service. This is the complete list of changes
-/// that an operator may make to a service with host access: all other fields must be equal.
+/// Returns whether an update only scales or restarts the service. These are the only changes that an operator may apply
+/// to a service with host access; all other fields must be equal.
 pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let mut allowed = before.clone();
     if let (Some(Mode::Replicated(_)), Some(Mode::Replicated(_))) = (before.mode, after.mode) {
@@ -21,7 +21,7 @@ pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> boo
     allowed == *after
 }
 
-/// Whether the task template is new or differs in more than the restart counter.
+/// Returns whether the task template is new or differs in any field other than `force_update`.
 pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool {
     let template = |spec: &ServiceSpec| Some(TaskSpec { force_update: 0, ..spec.task.clone()? });
     before.is_none_or(|before| template(before) != template(after))

@@ -9,7 +9,7 @@ use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_raft_store::View;
 
-/// Tasks with a longer stop grace period count until they have exited.
+/// Tasks with a longer stop grace period are charged to the quota until they exit.
 const MAX_UNMETERED_STOP_GRACE: Duration = Duration::from_secs(60);
 
 /// Amounts of the quota's resources. Sums saturate.

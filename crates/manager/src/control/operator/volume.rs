@@ -92,7 +92,8 @@ impl<T> Default for NameIndex<'_, T> {
 }
 
 impl<'a, T: Copy> NameIndex<'a, T> {
-    /// A name that starts with an action could be any name, and is ignored so that it does not block every volume.
+    /// Adds an entry. Names that start with a template action are ignored, because they could expand to any name and
+    /// would block every volume.
     fn insert(&mut self, name: &'a str, value: T) {
         let (literal, is_template) = literal_prefix(name);
         if literal.is_empty() {

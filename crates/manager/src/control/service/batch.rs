@@ -34,7 +34,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Starts a transaction of `client`. Admins have no limits.
+    /// Creates an empty batch for `client`. Admins have no limits.
     pub fn new(client: Option<&ApiClient>) -> Self {
         Self {
             is_limited: restricted_client(client).is_some(),
@@ -43,7 +43,7 @@ impl Batch {
         }
     }
 
-    /// Counts the service `id` after it was written. Fails if it was written before, or the batch is too large.
+    /// Records a write to the service `id`. Fails if the batch already contains the service or exceeds [`MAX_LIST_ENTRIES`].
     pub fn add(&mut self, view: &View, id: &str) -> Result<(), ApiError> {
         let Some(service) = view.get::<Service>(id).filter(|_| self.is_limited) else {
             return Ok(());

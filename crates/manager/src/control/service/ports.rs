@@ -32,7 +32,7 @@ impl<'p> PublishedPorts<'p> {
     }
 }
 
-/// Returns the purpose for which the node's daemon listens on `port`, if it reports that it does.
+/// Returns the purpose of `port` if the node reports that its daemon listens on it.
 fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
     let description = node.description.as_ref().filter(|_| port.protocol() == Protocol::Tcp)?;
     let listen = description.listen_addr.parse::<SocketAddr>();
@@ -42,7 +42,7 @@ fn daemon_port_purpose(node: &Node, port: &PortConfig) -> Option<&'static str> {
     description.client_ports.contains(&port.published).then_some("client connections")
 }
 
-/// Rejects the data path ports and the ports of managers' daemons. Workers' reports only cause [`warnings`].
+/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause [`warnings`].
 fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
@@ -67,7 +67,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns a warning if the service publishes a port that a node's daemon reports to listen on.
+/// Returns a warning if the service publishes a port that a node reports as used by its daemon.
 pub fn warnings(view: &View, service: &Service) -> Option<String> {
     let ports: HashMap<u32, &PortConfig> = service
         .ports()

@@ -38,7 +38,7 @@ pub fn service_or_task<'v>(
     }
 }
 
-/// Whether `hostname` refers to this node. A node that reports another node's hostname does not own it.
+/// Returns whether `hostname` refers to this node. A node that reports another node's hostname does not own it.
 fn owns_hostname(view: &View, node_id: &str, hostname: &str) -> bool {
     view.get::<Node>(node_id)
         .is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())

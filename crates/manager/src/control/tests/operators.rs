@@ -176,12 +176,12 @@ async fn operator_cannot_request_host_access() {
         ("share", &|c| c.mounts = volume("nfs", "addr=10.0.0.9,ro"), false),
         ("memory", &|c| c.mounts = volume("tmpfs", "size=1m"), true),
         ("disguised", &|c| c.mounts = volume("tmpfs", "ro, bind"), false),
-        ("filled-in", &|c| c.mounts = volume("tmpfs", "{{\"bind\"}}"), false),
-        ("spared", &|c| c.oom_score_adj = -1, false),
-        ("hasty", &|c| c.ulimits = vec![realtime()], false),
+        ("templated", &|c| c.mounts = volume("tmpfs", "{{\"bind\"}}"), false),
+        ("oom-score", &|c| c.oom_score_adj = -1, false),
+        ("rtprio", &|c| c.ulimits = vec![realtime()], false),
         ("privileged", &|c| c.edit_host_access(|access| access.privileged = true), false),
-        ("capable", &|c| c.cap_add = vec!["CAP_SYS_PTRACE".into()], false),
-        ("usual", &|c| c.cap_add = vec!["net_bind_service".into()], true),
+        ("added-cap", &|c| c.cap_add = vec!["CAP_SYS_PTRACE".into()], false),
+        ("default-cap", &|c| c.cap_add = vec!["net_bind_service".into()], true),
     ];
     for (name, edit, is_allowed) in cases {
         let mut spec = spec(name);

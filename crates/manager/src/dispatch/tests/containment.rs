@@ -1,4 +1,4 @@
-//! A compromised worker, played by a fake agent, affects only itself.
+//! Tests that a compromised worker, simulated by a fake agent, affects only itself.
 
 use swarm_api::audit_server::Audit as _;
 use swarm_api::control_server::Control as _;
@@ -20,7 +20,7 @@ mod property;
 
 const MANAGER: &str = "manager0id";
 const VICTIM: &str = "victim0id";
-/// Sorts first, and so do its tasks.
+/// Node ID of the attacker. The node and its tasks sort before all other nodes and tasks.
 const ATTACKER: &str = "attacker0id";
 /// ID, hostname and address of each node.
 const NODES: [(&str, &str, &str); 3] =
@@ -208,7 +208,7 @@ async fn worker_cannot_claim_node_name_or_id() {
 #[tokio::test(start_paused = true)]
 async fn worker_cannot_exhaust_or_expand_network() {
     let fixture = Fixture::new().await;
-    // 29 usable addresses, one of which the node takes; and 254 in a network that would grow.
+    // `fixed` has 29 usable addresses, including one for the node. `app` has 254 and can be expanded.
     for (network, limit) in [("fixed", 14), ("app", 127)] {
         let many = || (0..600).map(|number| container(number, "c", network)).collect();
         for _ in 0..2 {

@@ -96,7 +96,7 @@ async fn ignores_usage_of_foreign_tasks() {
     let request = HeartbeatRequest {
         session_id: agent.session.clone(),
         usage: Some(UsageSample::default()),
-        tasks: vec![usage("t0001"), usage("t0002"), usage("nobody")],
+        tasks: vec![usage("t0001"), usage("t0002"), usage("unknown")],
         ..HeartbeatRequest::default()
     };
     term.dispatcher.heartbeat(request_from("b", request)).await.unwrap();

@@ -1,5 +1,5 @@
-//! The rule of every RPC: its permitted callers, and whether it is audited. A call without a rule is rejected, so a new RPC
-//! cannot be used until both are decided.
+//! Authorization and audit rules for every RPC. Calls without a rule are rejected, so a new RPC must be added to this
+//! table before it can be used.
 
 use super::RequiredRole::{self, Admins, Anyone, Host, Nodes, Operators, Peers, Viewers};
 use Effect::{Audited, AuditedFirst, Protocol, ReadOnly, Tunnel};
@@ -19,7 +19,7 @@ pub enum Effect {
     Protocol,
 }
 
-/// A service, some of its methods, their permitted callers, and their effect.
+/// Service name, space-separated method names, required role and effect.
 type Rule = (&'static str, &'static str, RequiredRole, Effect);
 
 const RULES: &[Rule] = &[
@@ -84,7 +84,7 @@ pub fn required_role(path: &str) -> Option<RequiredRole> {
     rule(path).map(|rule| rule.2)
 }
 
-/// Returns the effect of the call at `path`, or `None` if there is no such call.
+/// Returns the effect of the RPC at `path`, or `None` for an unknown RPC.
 pub fn effect(path: &str) -> Option<Effect> {
     rule(path).map(|rule| rule.3)
 }

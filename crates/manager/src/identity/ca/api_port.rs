@@ -52,7 +52,7 @@ fn is_name_allowed(view: &View, node: &Node, remote: Option<IpAddr>, name: &str)
     is_verified && !managers.any(|manager| is_reachable_at(manager, name, address))
 }
 
-/// Whether clients may use `name` to reach the manager. `address` is the name's value if it is an IP address.
+/// Returns whether clients may use `name` to reach the manager. `address` is the parsed `name` if it is an IP address.
 fn is_reachable_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
     let mut names = configured.map(String::as_str).chain([manager.hostname()]);

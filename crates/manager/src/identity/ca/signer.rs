@@ -19,7 +19,7 @@ pub struct Signer<'a> {
 }
 
 impl<'a> Signer<'a> {
-    /// Creates a signer from the cluster object.
+    /// Creates a signer from the cluster object. Fails if the root CA is missing or invalid.
     pub fn new(cluster: &'a Cluster) -> Result<Self, ApiError> {
         let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
         let (certificate, key, cross_signed_pem) = match &root_ca.rotation {

@@ -22,6 +22,7 @@ pub(crate) struct UsedRanges {
 }
 
 impl UsedRanges {
+    /// Collects the subnets of all networks, the node addresses and the host routes.
     pub fn new(pass: &Pass<'_>) -> Self {
         let routes = pass.all_nodes().flat_map(host_routes);
         let (catch_alls, routes): (Vec<_>, Vec<_>) = routes.partition(is_catch_all);

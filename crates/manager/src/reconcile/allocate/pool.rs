@@ -20,6 +20,7 @@ pub(crate) struct Pools {
     pools: BTreeMap<String, Option<Pool>>,
 }
 
+/// Allocation state of one network.
 pub(crate) struct Pool {
     name: String,
     /// Whether the network gets an additional subnet when it is exhausted.
@@ -37,6 +38,7 @@ pub(crate) struct Pool {
 }
 
 impl Pools {
+    /// Creates the pools from the cached address index and the pending changes of `pass`.
     pub(crate) fn new(pass: &Pass<'_>) -> Pools {
         let mut addresses = pass.cache.addresses().clone();
         for (id, task) in &pass.tasks {

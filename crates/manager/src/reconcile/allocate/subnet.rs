@@ -21,6 +21,7 @@ pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
     nodes.peek().is_none() || nodes.any(|node| node.is_ready() || has_description(node))
 }
 
+/// Returns a free subnet from the cluster's IPv4 pools. `name` is the network name used in warnings.
 pub(crate) fn free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     let (pools, prefix_len) = ipv4_pools(pass);
     select_subnet(pass, name, |used| {

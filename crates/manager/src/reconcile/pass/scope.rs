@@ -30,6 +30,7 @@ impl Scope {
         *self == Scope::default()
     }
 
+    /// Adds the objects affected by `change` to the scope.
     pub(crate) fn add_change(&mut self, change: &Change) {
         if let Some(task) = change.object::<Task>() {
             self.add_task_change(change.action, task, change.old());
@@ -75,6 +76,7 @@ impl Scope {
         self.retry_waiting |= frees_resources;
     }
 
+    /// Returns the IDs of the services to reconcile. A full scope includes deleted services that still have tasks.
     pub(crate) fn services(&self, view: &View) -> BTreeSet<String> {
         if !self.full {
             return self.services.clone();

@@ -15,7 +15,8 @@ use crate::reconcile::{plan_relocations, relocate};
 
 /// Interval between balance checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// Moving few tasks at a time limits dropped connections. Differences below the slack are ignored to prevent oscillation.
+/// Limits for each round. Moving few tasks at a time limits dropped connections, and differences below the slack are
+/// ignored to prevent oscillation.
 const LIMITS: Limits = Limits { moves: 2, slack: 4 };
 /// Minimum time since a node's last state change. A node that changed more recently may be flapping.
 const NODE_STABILITY_PERIOD: Duration = Duration::from_secs(60);

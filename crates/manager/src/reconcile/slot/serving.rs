@@ -34,6 +34,7 @@ pub(crate) struct AvailabilityGuard {
 }
 
 impl AvailabilityGuard {
+    /// Computes the availability of the service's slots. `config` provides the update parallelism, which defaults to 1.
     pub(crate) fn for_service(
         pass: &Pass<'_>,
         service: &Service,

@@ -421,7 +421,7 @@ fn update_completes_under_new_leader() {
     assert_eq!(images(&world), ["app:2"; 4]);
 }
 
-/// Tasks are attributed to an update by store index, so clock skew has no effect on that.
+/// Tasks are attributed to an update by store index, so clock skew does not affect the attribution.
 #[test]
 fn update_keeps_pace_despite_clock_skew() {
     for skew in [-600, -2, 600] {

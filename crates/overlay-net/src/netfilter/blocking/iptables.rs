@@ -23,6 +23,7 @@ const GETINFO_LEN: usize = 84;
 const GETINFO_HOOK_ENTRY: usize = 36;
 /// Offset of the array of last-entry (policy) offsets, one per chain.
 const GETINFO_UNDERFLOW: usize = 56;
+/// Offset of the field that contains the total size of the entries.
 const GETINFO_SIZE: usize = 80;
 /// Size of `struct ipt_get_entries` without its entries.
 const GET_ENTRIES_LEN: usize = 40;
@@ -37,6 +38,7 @@ const ENTRY_TARGET_OFFSET: usize = 88;
 const ENTRY_NEXT_OFFSET: usize = 90;
 /// Name field of `struct xt_entry_match` and `struct xt_entry_target`.
 const PART_NAME: std::ops::Range<usize> = 2..31;
+/// Offset of the data that follows the header of a match or target.
 const PART_DATA: usize = 32;
 /// Verdicts of the standard target, which has an empty name.
 const DROP: i32 = -libc::NF_DROP - 1;

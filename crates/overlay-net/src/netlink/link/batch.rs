@@ -76,7 +76,7 @@ impl Batch {
         self
     }
 
-    /// Applies the batch in the calling thread's namespace.
+    /// Opens a socket in the calling thread's namespace and applies the batch.
     pub fn open_and_commit(&self) -> io::Result<()> {
         self.commit(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)
     }

@@ -175,6 +175,7 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
     Some((message.header.ifindex, Neighbor6 { address: address?, mac: mac? }))
 }
 
+/// Returns whether `address` has a local route in the calling thread's namespace.
 fn is_local_address(address: Ipv6Addr) -> io::Result<bool> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();

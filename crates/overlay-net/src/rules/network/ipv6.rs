@@ -86,7 +86,7 @@ fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
     frontends.into_iter().filter_map(vip).collect()
 }
 
-/// IPv6 equivalent of [`Backends::rules`].
+/// IPv6 equivalent of [`Backends::add_rules`].
 fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: &str) {
     let addresses = &backends.addresses;
     if addresses.is_empty() {

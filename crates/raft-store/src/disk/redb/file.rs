@@ -19,6 +19,7 @@ use swarm_disk::{DiskSpace, is_full, with_reserve};
 /// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log size that is allowed on
 /// a full disk.
 const PREALLOCATE_BYTES: u64 = 64 << 20;
+/// Divisor of the total disk size that caps the preallocation.
 const PREALLOCATE_DIVISOR: u64 = 8;
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

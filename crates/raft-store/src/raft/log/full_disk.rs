@@ -35,7 +35,8 @@ impl Log {
     }
 }
 
-/// Returns whether a log with `entry_bytes` of entries can grow within its allocated and shared space.
+/// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus `shared_bytes` of free
+/// disk space.
 fn fits(entry_bytes: u64, allocated: u64, shared_bytes: u64) -> bool {
     entry_bytes.saturating_mul(SPACE_AMPLIFICATION).saturating_add(HEADROOM_BYTES)
         <= allocated.saturating_add(shared_bytes)

@@ -1,4 +1,4 @@
-//! Decides which names of a service containers outside its stack can resolve.
+//! Determines which of a service's names are resolvable by containers outside its stack.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ impl<'a> Visibility<'a> {
     /// Whether every container on the network resolves this service name, alias or hostname.
     pub fn is_exported(&self, name: &str) -> bool {
         let name = normalize_name(name);
-        // To other stacks, a hostname with dots would be that of an external host.
+        // For other stacks, a hostname that contains dots could shadow an external host.
         let is_plain = self.endpoint.stack.is_empty() || !name.contains('.');
         self.listed.contains(&name) || (!self.endpoint.dns_scoped && is_plain)
     }

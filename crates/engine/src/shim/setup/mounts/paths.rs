@@ -63,6 +63,7 @@ pub fn check_image(root: &Root) -> Result<(), String> {
     }
 }
 
+/// Returns whether an open file is a directory. Returns `false` if `fstat` fails.
 pub fn is_directory(file: &impl AsFd) -> bool {
     fstat(file).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
 }

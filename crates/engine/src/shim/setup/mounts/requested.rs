@@ -274,7 +274,7 @@ fn tmpfs_option(plan: &Plan, option: &str) -> String {
     }
 }
 
-/// Describes the source of a bind for messages.
+/// Describes the source of a bind mount for error messages. Fails if the source does not exist.
 fn describe_source(source: &Path) -> Result<String, String> {
     let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
     match (fs::metadata(source), volume) {

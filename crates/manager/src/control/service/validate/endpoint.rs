@@ -44,8 +44,8 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     check_load_balancing(endpoint)
 }
 
-/// The PROXY protocol is added by target port, so this port must be the only one with its target.
-/// `tcp_targets` counts the service's TCP ports by target port.
+/// Validates a port that uses the PROXY protocol. The header is added per target port, so no other TCP port may have the
+/// same target. `tcp_targets` counts the service's TCP ports by target port.
 fn check_proxy(port: &PortConfig, tcp_targets: &HashMap<u32, usize>) -> Result<(), ApiError> {
     let reject = |reason: &str| {
         let message = format!("EndpointSpec: port {} with proxy=v2 {reason}", port.target);

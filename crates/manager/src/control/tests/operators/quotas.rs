@@ -164,7 +164,7 @@ async fn long_grace_period_tasks_count_until_exit() {
     create_service(&ci, scaled("shop_api", "shop", 1)).await.unwrap();
 }
 
-/// Comparing every volume with every other one would take minutes.
+/// Also checks performance: comparing volumes pairwise would take minutes.
 #[tokio::test]
 async fn bounds_work_per_transaction() {
     let (_, ci) = contexts(&["shop"]).await;

@@ -16,13 +16,13 @@ const ADDRESSES: &[&str] = &["192.0.2.3", "192.0.2.3", "192.0.2.1", "192.0.2.2",
 const PORTS: &[u32] = &[8080, 8081, 2377];
 const NETWORKS: &[&str] = &["app", "app", "fixed", "ingress"];
 
-/// A message of the attacker. Indexes select among [`NODES`].
+/// A message sent by the attacker. Indexes refer to [`NODES`].
 #[derive(Debug, Clone)]
 enum Message {
     Register(NodeDescription),
-    /// With a new description, and the usage of a node's task.
+    /// A heartbeat with a new description and the usage of the indexed node's task.
     Heartbeat(NodeDescription, usize),
-    /// The status of a node's task, with the container ID of a node's task.
+    /// A status for the first node's task, reporting the container ID of the second node's task.
     Status(usize, usize, TaskState),
     Attach(Vec<ContainerAttachment>),
     Applied(u64),
@@ -69,7 +69,7 @@ fn message() -> impl Strategy<Value = Message> {
     ]
 }
 
-/// Everything that the attacker must not change.
+/// State that the attacker must not be able to change.
 #[derive(Debug, PartialEq)]
 struct ProtectedState {
     nodes: Vec<Node>,

@@ -29,6 +29,7 @@ impl Update<'_> {
         set_status(pass, self.service.clone(), state, &message);
     }
 
+    /// Completes the update once the monitor period of the last new task has elapsed.
     pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wake: &mut Wake) {
         let running = slots.iter().flat_map(|s| &s.created).filter(|t| !t.is_terminal());
         let last = running.map(running_since).max().unwrap_or(self.started_at);
@@ -74,6 +75,7 @@ impl Update<'_> {
         self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())
     }
 
+    /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
     pub fn fail(&self, pass: &mut Pass<'_>, task_id: &str) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
