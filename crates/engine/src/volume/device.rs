@@ -17,15 +17,13 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 const MAX_STACKED_MOUNTS: usize = 16;
 
 /// Option names, their mount(2) flags, and whether the option sets or clears the flag.
-const FLAGS: [(&str, MsFlags, bool); 18] = [
+const FLAGS: [(&str, MsFlags, bool); 17] = [
     ("defaults", MsFlags::empty(), true),
     ("ro", MsFlags::MS_RDONLY, true),
     ("rw", MsFlags::MS_RDONLY, false),
     ("nosuid", MsFlags::MS_NOSUID, true),
     ("suid", MsFlags::MS_NOSUID, false),
     ("nodev", MsFlags::MS_NODEV, true),
-    // Device nodes on an external filesystem could grant access to the node's devices.
-    ("dev", MsFlags::MS_NODEV, true),
     ("noexec", MsFlags::MS_NOEXEC, true),
     ("exec", MsFlags::MS_NOEXEC, false),
     ("sync", MsFlags::MS_SYNCHRONOUS, true),
@@ -75,6 +73,10 @@ impl Device {
             }
             let (read_only, flags) = (mount_opts.contains(&"ro"), bind_flags(&mount_opts));
             return Ok(Some(Self::Path { path, read_only, recursive, flags }));
+        }
+        // Device nodes on an external filesystem could grant access to the node's devices.
+        if mount_opts.contains(&"dev") {
+            return Err("mount option dev is only supported with bind or rbind".to_owned());
         }
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
@@ -226,6 +228,7 @@ mod tests {
             (vec![("type", "nfs")], "type and device are required"),
             (vec![("type", "none"), ("device", "x"), ("o", "bind")], "must be an absolute path"),
             (vec![("type", "tmpfs"), ("device", "tmpfs"), ("size", "1g")], "unknown option size"),
+            (vec![("type", "nfs"), ("device", ":/x"), ("o", "rw,dev")], "option dev is only"),
         ] {
             let error = parse(&options).unwrap_err();
             assert!(error.contains(expected), "{error}");
