@@ -81,7 +81,9 @@ impl Renderer {
         let text = |key: &str| message[key].as_str().unwrap_or_default();
         if let Some(stream) = message["stream"].as_str() {
             self.layers.clear();
-            return escape_control(stream).into_owned();
+            // The daemon colors a build step's stderr red. Escaping would print those codes as text.
+            let uncolored = stream.strip_prefix("\x1b[91m").and_then(|s| s.strip_suffix("\x1b[0m"));
+            return escape_control(uncolored.unwrap_or(stream)).into_owned();
         }
         let (id, status, progress) = (text("id"), text("status"), text("progress"));
         if status.is_empty() || (self.size.is_none() && !progress.is_empty()) {
@@ -148,6 +150,12 @@ mod tests {
             render(None, &messages),
             "1: Pulling from library/web\nab: Download complete\nDigest: sha256:\\u{1b}[2J\n"
         );
+    }
+
+    #[test]
+    fn strips_stderr_color_and_escapes_other_sequences() {
+        let message = json!({"stream": "\x1b[91mwarning\x1b[2J\n\x1b[0m"});
+        assert_eq!(render(None, &[message]), "warning\\u{1b}[2J\n");
     }
 
     #[test]
