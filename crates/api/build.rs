@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "types.proto",
     "specs.proto",
     "objects.proto",
@@ -19,6 +19,7 @@ const FILES: [&str; 13] = [
     "engine.proto",
     "node.proto",
     "audit.proto",
+    "audit_event.proto",
     "usage.proto",
 ];
 

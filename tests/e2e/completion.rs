@@ -10,8 +10,8 @@ fn cluster() -> Cluster {
 }
 
 /// Starts a shell on a terminal with the packaged completion script loaded.
-fn shell(cluster: &Cluster, line: &str, setup: &str) -> Terminal {
-    let line = format!("exec env TERM=dumb PS1='> ' {line}");
+fn start_shell(cluster: &Cluster, shell_command: &str, setup: &str) -> Terminal {
+    let line = format!("exec env TERM=dumb PS1='> ' {shell_command}");
     let mut terminal = Terminal::run(&cluster.shell_command("m1", &line));
     terminal.wait_for("> ");
     terminal.type_keys(&format!("{setup}; echo read\"\"y\n"));
@@ -34,14 +34,14 @@ fn complete(terminal: &mut Terminal) {
 fn bash_completes_service_names() {
     let cluster = cluster();
     let setup = "source <(swarmctl completion bash)";
-    complete(&mut shell(&cluster, "bash --norc --noprofile -i", setup));
+    complete(&mut start_shell(&cluster, "bash --norc --noprofile -i", setup));
 }
 
 #[test]
 fn zsh_completes_service_names() {
     let cluster = cluster();
     let setup = "autoload -U compinit && compinit -u -D; source <(swarmctl completion zsh)";
-    complete(&mut shell(&cluster, "zsh -f -i", setup));
+    complete(&mut start_shell(&cluster, "zsh -f -i", setup));
 }
 
 #[test]

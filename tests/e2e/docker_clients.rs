@@ -127,8 +127,8 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
     let _running = container.in_network(|| BackgroundProcess::start(&mut command));
     let expected = ["nodes m1", "services web up", "tasks web up", "tasks web up"];
     eventually("Prometheus scrapes all targets", || {
-        let page = "localhost/api/v1/targets?state=active";
-        let response = container.in_network(|| fetch("127.0.0.1", PROMETHEUS_PORT, page))?;
+        let url = "localhost/api/v1/targets?state=active";
+        let response = container.in_network(|| fetch("127.0.0.1", PROMETHEUS_PORT, url))?;
         let targets = active_targets(&response);
         if targets == expected { Ok(()) } else { Err(format!("{targets:?}\n{response}")) }
     });
@@ -138,7 +138,7 @@ fn prometheus_discovers_and_scrapes_swarm_targets() {
 fn lazydocker_lists_task_container_and_shows_logs() {
     let Some(lazydocker) = find_tool("lazydocker") else { return };
     let cluster = Cluster::with_busybox(1, 0);
-    let greet = "echo good morning; sleep 1000";
+    let greet = "echo hello world; sleep 1000";
     cluster.create("m1", &["--name", "web", "busybox", "sh", "-c", greet]);
     cluster.wait_running("m1", "web", 1);
     let home = TempDir::new().expect("failed to create temp directory");
@@ -146,7 +146,7 @@ fn lazydocker_lists_task_container_and_shows_logs() {
     command.env("HOME", home.path()).env_remove("XDG_CONFIG_HOME").env("TERM", "xterm");
     let mut terminal = Terminal::run(command.env("DOCKER_HOST", docker_host(&cluster)));
     terminal.wait_for("web.1.");
-    terminal.wait_for("good morning");
+    terminal.wait_for("hello world");
     terminal.type_keys("q");
     assert_eq!(terminal.wait(), Some(0));
 }

@@ -129,8 +129,8 @@ fn context_connects_through_real_sshd() {
     assert_eq!(fs::read(fixture.file("back")).expect("failed to read copied file").len(), 3 << 20);
 }
 
-fn path_str(path_str: &Path) -> &str {
-    path_str.to_str().expect("path should be valid UTF-8")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("path should be valid UTF-8")
 }
 
 #[test]

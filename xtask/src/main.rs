@@ -35,25 +35,34 @@ usage: cargo xtask COMMAND
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
   package            Build a Debian package and a tarball in target/package
-  bench [--peer SCRIPT]  Measure speed and memory; SCRIPT creates Docker hosts to compare
-  bench store [NAME…]  Benchmark the store: durable writes, failover, reopening, tables
+  bench [--peer SCRIPT]
+                     Measure speed and memory; SCRIPT creates Docker hosts for comparison
+  bench store [NAME…]
+                     Benchmark the store: durable writes, failover, reopening, tables
   bench net [NAME…]  Benchmark the data plane
-  bench fleet [AGENTS] [TASKS]  Benchmark the leader with simulated agents
-  bench scale [SERVICES]  Measure start time with hundreds of services (slow)
-  bench containers|images [--peer SCRIPT]  Benchmark Docker CLI commands against swarmd and Docker
+  bench fleet [AGENTS] [TASKS]
+                     Benchmark the leader with simulated agents
+  bench scale [SERVICES]
+                     Measure start time with hundreds of services (slow)
+  bench containers|images [--peer SCRIPT]
+                     Benchmark Docker CLI commands against swarmd and Docker
   bench dns          Measure DNS propagation latency
   bench web-ui       Measure web UI paint time and CPU usage (slow)
   bench api          Measure Docker API memory and list latency
-  bench flood [SECONDS]  Measure a manager's memory, sessions and latency under a flood
-  bench rolling [UPDATES]  Measure the client impact of updates, drains and failures (slow)
+  bench flood [SECONDS]
+                     Measure a manager's memory, sessions and latency under a flood
+  bench rolling [UPDATES]
+                     Measure the client impact of updates, drains and failures (slow)
   chaos [--services N] [--updates N]
                      Run updates under load with partitions and kills (slow)
   conformance FILE…  Compare input parsing and validation with Docker
   docker-py [AREA…]  Run the Docker SDK for Python tests against swarmd
   crash [--cycles N] [--seed S] [--backend redb|sled]
                      Test store durability across kills and power failures
-  fuzz [TARGET|all] [SECONDS]  Fuzz the parsers with libFuzzer (requires nightly Rust)
-  sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]  Run managers in the simulator
+  fuzz [TARGET|all] [SECONDS]
+                     Fuzz the parsers with libFuzzer (requires nightly Rust)
+  sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
+                     Run managers in the simulator
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
                      smoke, limits, delegation, security, engine";
 

@@ -32,7 +32,7 @@ use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
 use crate::tasks::lease::Lease;
-use crate::tasks::report::StatusQueue;
+use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::worker::Worker;
 use crate::usage::Meter;

@@ -33,7 +33,7 @@ use crate::describe::NodeInfo;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::networks::Networks;
 use crate::session_state::SessionState;
-use crate::tasks::report::{ReportProblems, StatusQueue};
+use crate::tasks::status_queue::{ReportProblems, StatusQueue};
 
 /// Delay before failed checks are repeated. Long enough for a change to reach every node.
 const RECHECK_DELAY: Duration = Duration::from_millis(700);

@@ -34,5 +34,5 @@ pub use describe::NodeInfo;
 pub use local_state::LocalState;
 pub use peer_service::PeerService;
 pub use tasks::container::DockerSockets;
-pub use tasks::report::StatusChange;
+pub use tasks::status_queue::StatusChange;
 pub use volume_service::VolumeService;

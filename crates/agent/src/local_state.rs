@@ -6,7 +6,7 @@ use swarm_api::{Network, Task};
 use tokio::sync::{broadcast, watch};
 
 use crate::assignment::Assignments;
-use crate::tasks::report::{StatusChange, StatusQueue};
+use crate::tasks::status_queue::{StatusChange, StatusQueue};
 
 /// Tasks assigned to this node and their networks. Clones share the same state.
 #[derive(Clone)]

@@ -36,8 +36,8 @@ const QUEUE_SIZE: usize = 16;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Polling interval while waiting for the container of a followed task.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout for a followed task's container to be created, which may require an image pull. Subscribers receive a read
-/// error after the timeout or if the container was removed.
+/// Timeout for a followed task's container to be created, which may require an image pull. If no container appears in
+/// time, the subscriber receives a read error.
 const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Publishes the logs of node `node_id` over the current session until canceled.

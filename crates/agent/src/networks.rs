@@ -192,11 +192,11 @@ impl Networks {
     ) {
         let done = CancellationToken::new();
         let watched = assignments.clone();
-        let apply_loop = async {
+        let apply = async {
             self.apply_loop(assignments, cache).await;
             done.cancel();
         };
-        tokio::join!(apply_loop, self.repair_loop(&done), self.watch_host(watched, &done));
+        tokio::join!(apply, self.repair_loop(&done), self.watch_host(watched, &done));
     }
 
     async fn apply_loop(

@@ -28,7 +28,7 @@ use crate::networks::Networks;
 use crate::networks::drain::acknowledge;
 use crate::session_state::{Connection, SessionState};
 use crate::tasks::controller::Executor;
-use crate::tasks::report::StatusQueue;
+use crate::tasks::status_queue::StatusQueue;
 use crate::usage::{self, UsageFeed};
 
 /// Timeout for a call, after which the session is closed and another manager is tried.

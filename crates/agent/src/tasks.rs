@@ -3,7 +3,7 @@
 pub mod container;
 pub mod controller;
 pub(crate) mod lease;
-pub mod report;
+pub mod status_queue;
 pub mod step;
 pub mod store;
 pub mod task;

@@ -296,9 +296,9 @@ mod tests {
     fn conflicting_hostname_does_not_match() {
         let mut duplicate = node();
         duplicate.status.as_mut().unwrap().hostname_conflict = true;
-        let satisfies = |text: &str| Constraint::parse(text).unwrap().matches(&duplicate);
-        assert!(!satisfies("node.hostname==edge1") && !satisfies("node.hostname!=edge1"));
-        assert!(satisfies("node.hostname!=edge2") && satisfies("node.id==n-1"));
+        let matches = |text: &str| Constraint::parse(text).unwrap().matches(&duplicate);
+        assert!(!matches("node.hostname==edge1") && !matches("node.hostname!=edge1"));
+        assert!(matches("node.hostname!=edge2") && matches("node.id==n-1"));
     }
 
     #[test]

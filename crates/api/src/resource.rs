@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn parses_discrete_and_named_resources() {
-        let parse = |parse: &[&str]| {
-            let entries: Vec<String> = parse.iter().map(|text| (*text).to_owned()).collect();
+        let parse = |entries: &[&str]| {
+            let entries: Vec<String> = entries.iter().map(|text| (*text).to_owned()).collect();
             parse_advertised(&entries).map_err(|error| error.to_string())
         };
         let resources = parse(&["gpu=A", "ssd=3", "gpu=B"]).unwrap();

@@ -61,7 +61,8 @@ impl Drop for JobGuard {
 
 /// Rejects unsupported features.
 fn check(request: &SolveRequest) -> Result<(), BuildkitError> {
-    let has_graph = request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
+    let has_graph =
+        request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
     let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
     let caches = request.cache.iter().flat_map(|cache| &cache.exports);
     let feature = if has_graph || !request.frontend.is_empty() {

@@ -52,7 +52,7 @@ impl GatewayService {
 
     async fn build(&self, job: &Job, request: SolveRequest) -> Result<SolveResponse, Status> {
         let has_graph =
-            request.definition.as_ref().is_some_and(|has_graph| !has_graph.def.is_empty());
+            request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
         let feature = match request.frontend.as_str() {
             _ if has_graph => "solving an LLB graph".to_owned(),
             _ if !request.source_policies.is_empty() => "source policy".to_owned(),

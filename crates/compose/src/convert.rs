@@ -153,11 +153,11 @@ impl<'a> Converter<'a> {
         if !view.node.is_null() {
             self.report.record(view.entries());
         }
-        let explicit_name = self.report.field(view, "name", View::text);
+        let explicit_name = self.report.field(view, "name", View::string);
         // Treat an invalid value as external to avoid follow-on errors.
         let external = view.get("external").map(|view| self.report.record(view.boolean()));
         let external = external.is_some_and(|external| external.unwrap_or(true));
-        let mut labels = self.report.field(view, "labels", View::pairs).unwrap_or_default();
+        let mut labels = self.report.field(view, "labels", View::string_map).unwrap_or_default();
         if external {
             for key in create_keys {
                 let Some(other) = view.get(key) else { continue };

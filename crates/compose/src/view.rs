@@ -64,23 +64,23 @@ impl<'a> View<'a> {
     }
 
     /// Owned version of [`Self::str`].
-    pub fn text(&self) -> Result<String, Diagnostic> {
+    pub fn string(&self) -> Result<String, Diagnostic> {
         self.str().map(str::to_owned)
     }
 
     pub fn strings(&self) -> Result<Vec<String>, Diagnostic> {
-        self.items()?.iter().map(Self::text).collect()
+        self.items()?.iter().map(Self::string).collect()
     }
 
     /// Parses a map of strings. Null values become empty strings.
-    pub fn pairs(&self) -> Result<BTreeMap<String, String>, Diagnostic> {
+    pub fn string_map(&self) -> Result<BTreeMap<String, String>, Diagnostic> {
         self.entries()?
             .into_iter()
             .map(|(entry, view)| {
                 if entry.node.is_null() {
                     Ok((entry.key.clone(), String::new()))
                 } else {
-                    Ok((entry.key.clone(), view.text()?))
+                    Ok((entry.key.clone(), view.string()?))
                 }
             })
             .collect()

@@ -18,7 +18,7 @@ pub enum ApiClientCommand {
     /// List API clients
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Revoke one or more API clients, including their open connections
+    /// Revoke API clients and close their connections
     #[command(aliases = ["remove", "revoke"])]
     Rm(rm::RmFlags),
 }

@@ -34,10 +34,10 @@ pub struct AuditFlags {
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Filter by user (a client name or root@NODE)
-    #[arg(long, value_name = "USER", default_value = "")]
+    #[arg(long, value_name = "USER", default_value = "", hide_default_value = true)]
     user: String,
     /// Filter by object name (substring match)
-    #[arg(long, value_name = "OBJECT", default_value = "")]
+    #[arg(long, value_name = "OBJECT", default_value = "", hide_default_value = true)]
     object: String,
     /// Stream new events as JSON lines
     #[arg(short, long, conflicts_with = "output")]

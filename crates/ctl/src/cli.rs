@@ -64,7 +64,7 @@ enum Command {
     /// Manage containers
     #[command(subcommand, name = "container")]
     ContainerGroup(ContainerGroupCommand),
-    /// Display detailed information on objects by name or ID
+    /// Show details of objects by name or ID
     Inspect(InspectFlags),
     /// Manage stacks
     #[command(subcommand)]
@@ -104,12 +104,12 @@ enum Command {
     /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Manage disk usage on a node
+    /// Manage disk usage and stream events on a node
     #[command(subcommand)]
     System(SystemCommand),
     /// Log in to a registry
     Login(LoginFlags),
-    /// Log out from a registry
+    /// Remove the stored credentials for a registry
     Logout(LogoutFlags),
     /// Manage a local multi-node test cluster
     #[command(subcommand)]

@@ -13,14 +13,14 @@ use crate::client::Client;
 /// Subcommands of `config`.
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Create a config from a file or STDIN
+    /// Create a config with data read from STDIN or a file
     Create(create::CreateFlags),
     /// List configs
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Display detailed information on one or more configs
+    /// Show details of configs
     Inspect(inspect::InspectFlags),
-    /// Remove one or more configs
+    /// Remove configs
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }

@@ -40,64 +40,64 @@ pub use resolve::NodeFlag;
 /// Container commands that are also available at the top level.
 #[derive(Subcommand, Debug)]
 pub enum ContainerCommand {
-    /// Create and run a new container from an image
+    /// Create a container and start it
     Run(Box<run::RunFlags>),
-    /// Execute a command in a running container
+    /// Run a command alongside a container's main process
     Exec(exec::ExecFlags),
     /// List containers
     #[command(visible_alias = "ls", alias = "list")]
     Ps(ls::LsFlags),
-    /// Fetch the logs of a container, task or service
+    /// Show container, task or service logs
     Logs(logs::ContainerLogsFlags),
-    /// Attach local standard input, output, and error streams to a running container
+    /// Connect the terminal to a container's STDIN, STDOUT and STDERR
     Attach(attach::AttachFlags),
     /// Copy files between containers and the local filesystem
     Cp(cp::CpFlags),
-    /// Display a live cluster dashboard, or the running processes of a container
+    /// Show a live cluster dashboard, or list a container's processes
     Top(top::TopFlags),
-    /// Display a live stream of container resource usage statistics
+    /// Show live resource usage of containers
     Stats(stats::StatsFlags),
-    /// Create a new container
+    /// Create a container without starting it
     Create(Box<create::CreateCommandFlags>),
-    /// Start one or more stopped containers
+    /// Start containers
     Start(start::StartFlags),
-    /// Stop one or more running containers
+    /// Stop containers
     Stop(lifecycle::StopFlags),
-    /// Restart one or more containers
+    /// Restart containers
     Restart(lifecycle::StopFlags),
-    /// Kill one or more running containers
+    /// Send a signal (SIGKILL by default) to containers
     Kill(lifecycle::KillFlags),
-    /// Pause all processes within one or more containers
+    /// Suspend running containers
     Pause(lifecycle::ContainersFlags),
-    /// Unpause all processes within one or more containers
+    /// Resume paused containers
     Unpause(lifecycle::ContainersFlags),
-    /// Block until one or more containers stop, then print their exit codes
+    /// Wait for containers to exit and print each exit code
     Wait(wait::WaitFlags),
-    /// Remove one or more containers
+    /// Remove containers
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Rename a container
+    /// Change a container's name
     Rename(rename::RenameFlags),
-    /// List the port mappings of a container
+    /// List a container's published ports
     Port(port::PortFlags),
     /// Forward local ports to a container or service
     PortForward(port_forward::PortForwardFlags),
-    /// Inspect changes to files or directories on a container's filesystem
+    /// List a container's added, changed and deleted paths
     Diff(diff::DiffFlags),
-    /// Export a container's filesystem as a tar archive
+    /// Write a container's root filesystem to a tar archive
     Export(export::ExportFlags),
-    /// Create a new image from a container's changes
+    /// Save a container's current filesystem as an image
     Commit(commit::CommitFlags),
 }
 
-/// Subcommands of `container`.
+/// Subcommands in the `container` group.
 #[derive(Subcommand, Debug)]
 pub enum ContainerGroupCommand {
     #[command(flatten)]
     Common(ContainerCommand),
-    /// Display detailed information on one or more containers
+    /// Show details of containers
     Inspect(inspect::InspectFlags),
-    /// Update the configuration of one or more containers
+    /// Change the resource limits or restart policy of containers
     Update(update::UpdateFlags),
     /// Remove all stopped containers
     Prune(prune::PruneFlags),

@@ -23,15 +23,15 @@ pub enum ContextCommand {
     Export(export::ExportFlags),
     /// Import a context from an archive written by 'context export' or 'client create'
     Import(import::ImportFlags),
-    /// Display detailed information on one or more contexts
+    /// Show details of contexts
     Inspect(inspect::InspectFlags),
     /// List contexts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Remove one or more contexts and their credentials
+    /// Remove contexts and their credentials
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Print the name of the current context
+    /// Print the current context's name
     Show(show::ShowFlags),
     /// Set the current context
     Use(switch::UseFlags),

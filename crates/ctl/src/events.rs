@@ -56,19 +56,19 @@ const MAX_EVENT_SIZE: usize = 8 << 20;
 /// Options for `events`.
 #[derive(Args, Debug)]
 pub struct EventsFlags {
-    /// Filter output based on conditions provided (repeatable)
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     /// Format output as "json" or using a Go template (e.g., "{{.Type}} {{.Action}} {{.Actor.ID}}")
     #[arg(long, value_name = "TEMPLATE")]
     format: Option<String>,
-    /// Name or ID of the node to stream events from (default: this node)
+    /// Node name or ID (default: the current node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Show events since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Stream events until this timestamp or relative time
+    /// Show events until a timestamp or relative time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }

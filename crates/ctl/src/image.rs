@@ -29,7 +29,7 @@ pub use transfer::{copy, find_source, pull, push};
 /// `--node` option of the image commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
-    /// Name or ID of the node to operate on (default: this node)
+    /// Node name or ID (default: the current node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
@@ -47,44 +47,44 @@ impl NodeFlag {
 /// Subcommands of `image`.
 #[derive(Subcommand, Debug)]
 pub enum ImageCommand {
-    /// Build an image from a Dockerfile
+    /// Build an image using a Dockerfile
     Build(Box<build::BuildFlags>),
     /// List images
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Download an image from a registry
+    /// Pull an image from its registry
     Pull(pull::PullFlags),
-    /// Upload an image to a registry
+    /// Push an image to its registry
     Push(push::PushFlags),
     /// Create a tag TARGET that refers to SOURCE
     Tag(tag::TagFlags),
-    /// Remove one or more images
+    /// Remove images
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
     /// Remove unused images
     Prune(prune::PruneFlags),
-    /// Display detailed information on one or more images
+    /// Show details of images
     Inspect(inspect::InspectFlags),
-    /// Show the history of an image
+    /// Show an image's layer history
     History(history::HistoryFlags),
-    /// Save one or more images to a tar archive (streamed to STDOUT by default)
+    /// Save images as a tar archive
     Save(save::SaveFlags),
     /// Load images from a Docker or OCI tar archive
     Load(load::LoadFlags),
-    /// Import the contents from a tarball to create a filesystem image
+    /// Create an image from a root filesystem archive
     Import(import::ImportFlags),
 }
 
 /// Top-level aliases for image commands, as in Docker.
 #[derive(Subcommand, Debug)]
 pub enum ImageShortcut {
-    /// Build an image from a Dockerfile
+    /// Build an image using a Dockerfile
     Build(Box<build::BuildFlags>),
     /// List images
     Images(ls::LsFlags),
-    /// Download an image from a registry
+    /// Pull an image from its registry
     Pull(pull::PullFlags),
-    /// Upload an image to a registry
+    /// Push an image to its registry
     Push(push::PushFlags),
     #[command(hide = true)]
     Tag(tag::TagFlags),

@@ -15,7 +15,7 @@ pub struct FormatFlags {
     /// Format output as single-line "json" or using a Go template (e.g., "{{.ID}}")
     #[arg(short, long, value_name = "TEMPLATE")]
     format: Option<String>,
-    /// Print the output as a single document in this format
+    /// Print the output as one JSON or YAML document
     #[arg(short, long, value_name = "FORMAT", conflicts_with = "format")]
     output: Option<OutputFormat>,
 }
@@ -67,7 +67,7 @@ impl InspectFormat {
 pub struct PrettyFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Print the information in a human-friendly format
+    /// Print a readable summary instead of JSON
     #[arg(long, conflicts_with_all = ["format", "output"])]
     pretty: bool,
 }

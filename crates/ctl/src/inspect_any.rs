@@ -34,11 +34,11 @@ fn kinds() -> PossibleValuesParser {
 /// Options for `inspect`.
 #[derive(Args, Debug)]
 pub struct InspectFlags {
-    /// Only inspect objects of the given type
-    #[arg(long = "type", value_name = "KIND", value_parser = kinds())]
+    /// Restrict the lookup to one object type
+    #[arg(long = "type", value_name = "TYPE", value_parser = kinds())]
     kind: Option<String>,
     #[command(flatten)]
-    form: FormatFlags,
+    format: FormatFlags,
     /// Names or IDs of containers, tasks, images, services, nodes or other objects
     #[arg(value_name = "OBJECT", required = true)]
     objects: Vec<String>,
@@ -54,7 +54,7 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        print(&objects, errors, &self.form)
+        print(&objects, errors, &self.format)
     }
 
     async fn find(&self, client: &Client, name: &str) -> Result<Value> {

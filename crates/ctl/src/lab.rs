@@ -27,15 +27,15 @@ pub enum LabCommand {
     Env(env::EnvFlags),
     /// Run a command on a host
     Exec(exec::ExecFlags),
-    /// Kill swarmd on one or more hosts (SIGKILL), leaving containers running
+    /// Kill swarmd on hosts (SIGKILL), leaving containers running
     Kill(power::KillFlags),
-    /// Stop swarmd on one or more hosts (SIGTERM), leaving containers running
+    /// Stop swarmd on hosts (SIGTERM), leaving containers running
     Stop(power::StopFlags),
-    /// Start swarmd on one or more hosts
+    /// Start swarmd on hosts
     Start(power::StartFlags),
-    /// Disconnect one or more hosts from the network
+    /// Disconnect hosts from the network
     Cut(network::CutFlags),
-    /// Reconnect hosts to the network (default: reconnect all and remove any partition)
+    /// Reconnect hosts to the network
     Heal(network::HealFlags),
     /// Partition the network into isolated groups of hosts
     Partition(network::PartitionFlags),

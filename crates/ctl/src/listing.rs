@@ -13,7 +13,7 @@ use crate::template::{DataKind, Template};
 /// Output options for lists of objects with IDs.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ListFlags {
-    /// Only display IDs
+    /// Only display IDs or names
     #[arg(short, long)]
     pub quiet: bool,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub struct TableFlags {
     /// the available fields)
     #[arg(long, value_name = "TEMPLATE")]
     pub format: Option<String>,
-    /// Print the output as a single document in this format
+    /// Print the output as one JSON or YAML document
     #[arg(short, long, value_name = "FORMAT", conflicts_with = "format")]
     pub output: Option<OutputFormat>,
 }

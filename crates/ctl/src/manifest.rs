@@ -16,9 +16,9 @@ use crate::client::Client;
 pub enum ManifestCommand {
     /// Set the platform of an image in a manifest list
     Annotate(annotate::AnnotateFlags),
-    /// Create a local manifest list from images for multiple platforms
+    /// Combine images for multiple platforms into a local manifest list
     Create(create::CreateFlags),
-    /// Display a local or remote image manifest or manifest list
+    /// Show details of a local or remote manifest or manifest list
     Inspect(inspect::InspectFlags),
     /// Push a manifest list and its images to a registry
     Push(push::PushFlags),

@@ -27,7 +27,7 @@ pub enum NetworkCommand {
     /// List networks
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Display detailed information on one or more networks
+    /// Show details of networks
     Inspect(inspect::InspectFlags),
     /// Verify connectivity, encryption and spoofing protection between nodes
     Verify(verify::VerifyFlags),
@@ -35,9 +35,9 @@ pub enum NetworkCommand {
     Df(df::DfFlags),
     /// Update the labels or expand the subnets of a network
     Update(update::UpdateFlags),
-    /// Rotate the network encryption keys on all nodes (automatic every 12 hours)
+    /// Rotate the network encryption keys now (also done automatically every 12 hours)
     RotateKeys(rotate_keys::RotateKeysFlags),
-    /// Remove one or more networks
+    /// Remove networks
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
     /// Remove all unused networks

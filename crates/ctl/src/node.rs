@@ -24,19 +24,19 @@ pub enum NodeCommand {
     /// List nodes in the cluster
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Display detailed information on one or more nodes
+    /// Show details of nodes
     Inspect(inspect::InspectFlags),
-    /// List tasks running on one or more nodes
+    /// List the tasks of nodes
     Ps(ps::PsFlags),
-    /// Display resource usage statistics of nodes
+    /// Show resource usage of nodes
     Stats(stats::StatsFlags),
     /// Update a node
     Update(update::UpdateFlags),
-    /// Promote one or more nodes to manager
+    /// Promote workers to managers
     Promote(role::PromoteFlags),
-    /// Demote one or more nodes from manager
+    /// Demote managers to workers
     Demote(role::DemoteFlags),
-    /// Remove one or more nodes from the cluster
+    /// Remove nodes from the cluster
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }

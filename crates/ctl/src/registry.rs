@@ -14,14 +14,14 @@ use crate::client::Client;
 /// Subcommands of `swarmctl registry`.
 #[derive(Subcommand, Debug)]
 pub enum RegistryCommand {
-    /// Create a cluster registry that managers can push to and all tasks can pull from
+    /// Create the built-in registry, which managers push to and all tasks pull from
     Create(create::CreateFlags),
     /// Display the hostnames, certificate and credentials needed by external clients
     Inspect(inspect::InspectFlags),
-    /// List the cluster registry
+    /// Show the built-in registry
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Remove the cluster registry, keeping its image volume
+    /// Remove the built-in registry, keeping its image volume
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }

@@ -13,7 +13,7 @@ use swarm_api::image::ImageRef;
 pub use login::LoginFlags;
 pub use logout::LogoutFlags;
 
-use self::credentials::Credentials;
+use self::credentials::CredentialStore;
 use crate::output;
 
 pub use cluster::RegistryRef;
@@ -26,7 +26,7 @@ const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", 
 /// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     let registry = ImageRef::parse(image)?.domain;
-    blocking(move || Credentials::open()?.get(&registry)).await
+    blocking(move || CredentialStore::open()?.get(&registry)).await
 }
 
 /// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.

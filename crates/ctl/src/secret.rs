@@ -13,14 +13,14 @@ use crate::client::Client;
 /// Subcommands of `swarmctl secret`.
 #[derive(Subcommand, Debug)]
 pub enum SecretCommand {
-    /// Create a secret from a file or STDIN
+    /// Create a secret with data read from STDIN or a file
     Create(create::CreateFlags),
     /// List secrets
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Display detailed information on one or more secrets
+    /// Show details of secrets
     Inspect(inspect::InspectFlags),
-    /// Remove one or more secrets
+    /// Remove secrets
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }

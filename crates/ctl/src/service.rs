@@ -30,27 +30,27 @@ pub use ls::{FILTERS, print as list};
 /// Subcommands of `swarmctl service`.
 #[derive(Subcommand, Debug)]
 pub enum ServiceCommand {
-    /// Create a new service
+    /// Create a service
     Create(Box<create::CreateFlags>),
     /// Show the version history of a service
     History(history::HistoryFlags),
-    /// Display detailed information on one or more services
+    /// Show details of services
     Inspect(inspect::InspectFlags),
-    /// Fetch the logs of a service or task
+    /// Show service or task logs
     Logs(logs::LogsFlags),
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// List the tasks of one or more services
+    /// List the tasks of services
     Ps(ps::PsFlags),
-    /// Remove one or more services
+    /// Remove services
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
     /// Revert a service to its previous configuration or an earlier version
     Rollback(rollback::RollbackFlags),
-    /// Scale one or more replicated services
+    /// Scale replicated services
     Scale(scale::ScaleFlags),
-    /// Display resource usage statistics for services
+    /// Show resource usage of services
     Stats(stats::StatsFlags),
     /// Update a service
     Update(Box<update::UpdateFlags>),

@@ -35,23 +35,23 @@ use crate::service::print_warnings;
 pub enum StackCommand {
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
-    /// Deploy a new stack or update an existing stack
+    /// Create or update a stack from Compose files
     #[command(alias = "up")]
     Deploy(deploy::DeployFlags),
-    /// Fetch the logs of all services in the stack
+    /// Show logs from all of a stack's services
     Logs(logs::LogsFlags),
     /// List stacks
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// List the tasks in the stack
+    /// List a stack's tasks
     Ps(ps::PsFlags),
-    /// Manage resource quotas for operators
+    /// Manage stack resource quotas for clients with the operator role
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Remove one or more stacks
+    /// Remove stacks
     #[command(aliases = ["remove", "down"])]
     Rm(rm::RmFlags),
-    /// List the services in the stack
+    /// List a stack's services
     Services(services::ServicesFlags),
 }
 

@@ -31,7 +31,7 @@ impl NodeFlag {
 pub enum SystemCommand {
     /// Show disk usage of images, containers and volumes
     Df(df::DfFlags),
-    /// Get real time events from a node, including cluster events on a manager
+    /// Stream real-time events from a node and, on a manager, from the cluster
     Events(EventsFlags),
     /// Remove unused containers, networks and images
     Prune(prune::PruneFlags),

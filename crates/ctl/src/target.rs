@@ -18,7 +18,7 @@ pub struct Target {
     /// Daemon to connect to (unix:///PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST) [env: SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
-    /// Name of the context to use to connect to the daemon (see 'swarmctl context') [env: SWARM_CONTEXT]
+    /// Context to connect with (see 'swarmctl context') [env: SWARM_CONTEXT]
     #[arg(short, long, value_name = "CONTEXT")]
     context: Option<String>,
 }

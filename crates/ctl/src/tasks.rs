@@ -62,10 +62,10 @@ const STATES: &[&str] = &[
 /// Options shared by all task listings.
 #[derive(Args, Debug, Default)]
 pub struct TaskFlags {
-    /// Filter output based on conditions provided
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Do not map IDs to names
+    /// Show IDs instead of names
     #[arg(long)]
     no_resolve: bool,
     /// Do not truncate output

@@ -1,6 +1,6 @@
-//! Error messages for Docker commands that `swarmctl` does not provide.
+//! Error messages for commands that `swarmctl` does not provide.
 
-/// Docker commands with a `swarmctl` equivalent.
+/// Subcommands that users may type without their parent command.
 const REPLACEMENTS: &[(&str, &str)] = &[
     ("df", "'swarmctl system df'"),
     ("rollback", "'swarmctl service rollback SERVICE'"),
@@ -11,7 +11,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
 const UNSUPPORTED: &[&str] =
     &["builder", "buildx", "checkpoint", "compose", "plugin", "search", "trust"];
 
-/// Returns the error message for `command`, or `None` if it is not a Docker command.
+/// Returns the error message for `command`, or `None` if the command is not recognized.
 pub fn message(command: &str) -> Option<String> {
     match REPLACEMENTS.iter().find(|(name, _)| *name == command) {
         Some((_, replacement)) => Some(format!("unknown command '{command}': use {replacement}")),

@@ -27,7 +27,7 @@ const UNKNOWN: &str = "--";
 /// Options shared by the `stats` commands.
 #[derive(Args, Debug)]
 pub struct UsageFlags {
-    /// Also show the mean, maximum and trend since timestamp (e.g. "2026-01-02T15:04:05Z") or relative (e.g. "3h").
+    /// Also show the mean, maximum and trend since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 3h).
     /// History is retained for one day and is reset when the leader changes
     #[arg(long, value_name = "TIME")]
     since: Option<String>,

@@ -19,13 +19,13 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Args, Debug)]
 pub struct VersionFlags {
     #[command(flatten)]
-    form: FormatFlags,
+    format: FormatFlags,
 }
 
 impl VersionFlags {
     /// Prints the client and daemon versions. The client version is printed even if the daemon is unreachable.
     pub async fn run(self, target: &Target) -> Result<()> {
-        let Some(format) = self.form.parse()? else {
+        let Some(format) = self.format.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;
             match async { Client::connect(target).await?.info().await }.await {
                 Ok(info) => output::line(format_args!("swarmd   {}", info.version))?,

@@ -17,14 +17,14 @@ use crate::system::NodeFlag;
 pub enum VolumeCommand {
     /// Create a volume
     Create(create::CreateFlags),
-    /// Display detailed information on one or more volumes
+    /// Show details of volumes
     Inspect(inspect::InspectFlags),
     /// List volumes
     #[command(alias = "list")]
     Ls(ls::LsFlags),
     /// Remove unused local volumes
     Prune(prune::PruneFlags),
-    /// Remove one or more volumes and their data
+    /// Remove volumes and their data
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
 }

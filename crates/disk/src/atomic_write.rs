@@ -1,7 +1,7 @@
 //! Atomic file replacement. Readers observe either the old or the new content, even after a power loss, and always the
 //! new content once the write has returned.
 //!
-//! Existing crates use a random name for each temporary file, so every crash would leak a file that may contain a key.
+//! Crates such as `tempfile` use a random name for each temporary file, so every crash would leak a file that may contain a key.
 //! This module uses a fixed name that the next write reuses.
 
 use std::ffi::OsString;
@@ -10,12 +10,12 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-#[cfg(any(test, feature = "power-cuts"))]
-use crate::power_cut::record_step;
-use crate::with_reserve;
+#[cfg(any(test, feature = "power-loss"))]
+use crate::power_loss::record_step;
+use crate::with_reserved_space;
 
 /// No-op. Write steps are only recorded by power loss tests.
-#[cfg(not(any(test, feature = "power-cuts")))]
+#[cfg(not(any(test, feature = "power-loss")))]
 fn record_step(_path: &Path, _unsynced: Option<&Path>) {}
 
 /// Atomically creates or replaces the file at `path` with the specified content and mode. Uses reserved space if the
@@ -23,13 +23,13 @@ fn record_step(_path: &Path, _unsynced: Option<&Path>) {}
 ///
 /// Returns the file, open for writing and positioned at the end.
 pub fn write_atomic(path: &Path, mode: u32, data: &[u8]) -> io::Result<File> {
-    with_reserve(path, || write_atomic_with(path, mode, |file| file.write_all(data)))
+    with_reserved_space(path, || write_atomic_with(path, mode, |file| file.write_all(data)))
 }
 
 /// Like [`write_atomic`], but does not sync. Intended for data that is obsolete after a reboot: the replacement is only
 /// atomic while the system is running.
 pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()> {
-    with_reserve(path, || {
+    with_reserved_space(path, || {
         let (temp, file) = write_temp(path, mode, |file| file.write_all(data))?;
         fs::rename(&temp, path).inspect_err(|_| drop(fs::remove_file(&temp)))?;
         file.unlock()
@@ -37,7 +37,7 @@ pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()
 }
 
 /// Like [`write_atomic`], but calls `write` to produce the content and does not use reserved space. Wrap the call in
-/// [`with_reserve`] if it must succeed on a full disk. The old file is unchanged on error.
+/// [`with_reserved_space`] if it must succeed on a full disk. The old file is unchanged on error.
 pub fn write_atomic_with(
     path: &Path,
     mode: u32,

@@ -9,8 +9,8 @@
 
 mod atomic_write;
 mod exhaustion;
-#[cfg(any(test, feature = "power-cuts"))]
-mod power_cut;
+#[cfg(any(test, feature = "power-loss"))]
+mod power_loss;
 mod reserve;
 
 use std::fmt::{self, Display, Formatter};
@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 
 pub use atomic_write::{rename, write_atomic, write_atomic_nosync, write_atomic_with};
 pub use exhaustion::ErrorDisplay;
-#[cfg(any(test, feature = "power-cuts"))]
-pub use power_cut::PowerCutRecorder;
-pub use reserve::{FILE as RESERVE_FILE, refill, with_reserve, writable_bytes};
+#[cfg(any(test, feature = "power-loss"))]
+pub use power_loss::PowerLossRecorder;
+pub use reserve::{FILE as RESERVE_FILE, refill, with_reserved_space, writable_bytes};
 
 const MIB: u64 = 1 << 20;
 

@@ -57,7 +57,10 @@ fn write_zeros(file: &mut File, mut bytes: u64) -> io::Result<()> {
 
 /// Calls `write`, which creates or replaces a file on the same filesystem as `path`. If the disk is full, shrinks the
 /// reserve and retries until the reserve is exhausted.
-pub fn with_reserve<T>(path: &Path, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub fn with_reserved_space<T>(
+    path: &Path,
+    mut write: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
     loop {
         match write() {
             Err(error) if is_full(&error) => match find_reserve(path) {
@@ -122,7 +125,7 @@ mod tests {
                 Err(io::Error::from(io::ErrorKind::StorageFull))
             }
         };
-        assert_eq!(with_reserve(&subdir.join("new"), write).unwrap(), "done");
+        assert_eq!(with_reserved_space(&subdir.join("new"), write).unwrap(), "done");
         let remaining = reserve.metadata().unwrap().len();
         assert_eq!(remaining, full.len() - 2 * (full.len() / RELEASE_STEPS));
         refill(dir.path()).unwrap();
@@ -133,13 +136,13 @@ mod tests {
     fn only_disk_full_errors_consume_reserve() {
         let dir = tempfile::tempdir().unwrap();
         let full = || Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull));
-        assert!(is_full(&with_reserve(dir.path(), full).unwrap_err()));
+        assert!(is_full(&with_reserved_space(dir.path(), full).unwrap_err()));
         refill(dir.path()).unwrap();
         let before = dir.path().join(FILE).metadata().unwrap().len();
         let denied = || Err::<(), _>(io::Error::from(io::ErrorKind::PermissionDenied));
-        with_reserve(dir.path(), denied).unwrap_err();
+        with_reserved_space(dir.path(), denied).unwrap_err();
         assert_eq!(dir.path().join(FILE).metadata().unwrap().len(), before);
-        with_reserve(dir.path(), full).unwrap_err();
+        with_reserved_space(dir.path(), full).unwrap_err();
         assert_eq!(
             dir.path().join(FILE).metadata().unwrap().len(),
             0,

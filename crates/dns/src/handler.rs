@@ -15,10 +15,7 @@ use rand::{Rng, RngExt};
 
 use crate::lookup::{LookupResult, SrvTarget, lookup};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, TRUNCATED_BIT};
-use crate::zone::Zone;
-
-/// TTL of local records in seconds. A short TTL lets clients discover rescheduled tasks quickly.
-pub const TTL_SECONDS: u32 = 5;
+use crate::zone::{TTL_SECONDS, Zone};
 
 /// Maximum UDP response size in bytes, even if the client advertises a larger size. Avoids IP fragmentation on any network.
 const MAX_UDP_PAYLOAD: u16 = 1232;

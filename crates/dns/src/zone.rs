@@ -7,6 +7,9 @@ use imbl::HashMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+/// TTL of local records in seconds. A short TTL lets clients discover rescheduled tasks quickly.
+pub const TTL_SECONDS: u32 = 5;
+
 /// Pseudo stack name for fallback records, which any container can resolve if none of its networks has another record
 /// with that name. Not a valid stack name.
 pub const FALLBACK_STACK: &str = "*";

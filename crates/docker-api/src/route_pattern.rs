@@ -9,7 +9,8 @@ pub fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     let Some((prefix, rest)) = pattern.split_once('*') else {
         return (pattern == path).then_some("");
     };
-    let (is_nested, suffix) = rest.strip_prefix('*').map_or((false, rest), |suffix| (true, suffix));
+    let (matches_multiple_segments, suffix) =
+        rest.strip_prefix('*').map_or((false, rest), |suffix| (true, suffix));
     let name = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
-    (is_nested || !name.contains('/')).then_some(name)
+    (matches_multiple_segments || !name.contains('/')).then_some(name)
 }

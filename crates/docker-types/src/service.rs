@@ -45,12 +45,12 @@ pub fn status(counts: &ServiceCounts) -> Value {
     })
 }
 
-fn scale_event(scale_event: &ScaleEvent) -> Value {
+fn scale_event(event: &ScaleEvent) -> Value {
     json!({
-        "Timestamp": rfc3339(scale_event.timestamp.as_ref()),
-        "From": scale_event.from,
-        "To": scale_event.to,
-        "Reason": scale_event.reason,
+        "Timestamp": rfc3339(event.timestamp.as_ref()),
+        "From": event.from,
+        "To": event.to,
+        "Reason": event.reason,
     })
 }
 

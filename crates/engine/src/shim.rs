@@ -152,7 +152,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     };
     let streams = parent_streams.finish()?;
     let pid_file = std::path::Path::new(file::PID);
-    let _ = swarm_disk::with_reserve(pid_file, || std::fs::write(pid_file, pid.to_string()));
+    let _ = swarm_disk::with_reserved_space(pid_file, || std::fs::write(pid_file, pid.to_string()));
     send_report(&report);
     close_stdio()?;
     release_code_pages();

@@ -161,7 +161,8 @@ impl VolumeStore {
             // Rename the directory first, so that a crash cannot leave a partial volume.
             let create_trash =
                 || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
-            let trash = swarm_disk::with_reserve(&self.root, create_trash).map_err(context())?;
+            let trash =
+                swarm_disk::with_reserved_space(&self.root, create_trash).map_err(context())?;
             swarm_disk::rename(&self.root.join(name), &trash.path().join(DATA))
                 .map_err(context())?;
             trash
@@ -463,7 +464,7 @@ mod tests {
             store.ensure(name, labels.clone(), BTreeMap::new(), false).unwrap()
         };
         fs::write(create(&store, "old").mountpoint.join("file"), "kept").unwrap();
-        let recorder = swarm_disk::PowerCutRecorder::record(&store.root, copies.path());
+        let recorder = swarm_disk::PowerLossRecorder::record(&store.root, copies.path());
         create(&store, "new");
         let copies = recorder.finish().unwrap();
         assert!(copies.len() >= 4, "{copies:?}");

@@ -6,6 +6,7 @@
 //! Callers are identified by their certificates.
 
 mod affected;
+mod assignment_set;
 mod assignments;
 mod drain;
 mod endpoint;
@@ -13,7 +14,6 @@ mod feed;
 mod liveness;
 mod progress;
 mod register;
-mod sent;
 mod session;
 mod status;
 mod stream;
@@ -96,12 +96,12 @@ struct Shared {
     streams: TaskTracker,
     /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
     /// Raft must be able to run between them or this manager would lose leadership.
-    common: tokio::sync::Mutex<Common>,
+    cache: tokio::sync::Mutex<AssignmentCache>,
 }
 
 /// Assignment data shared by all nodes.
 #[derive(Debug, Default)]
-struct Common {
+struct AssignmentCache {
     endpoints: Endpoints,
     peers: PeerList,
 }
@@ -123,8 +123,8 @@ impl Dispatcher {
         let receivers = Receivers { events: store.subscribe(), reports };
         let (sessions, streams) = (Sessions::default(), TaskTracker::new());
         let usage = UsageRecords::default();
-        let common = tokio::sync::Mutex::default();
-        let shared = Shared { store, managers, usage, clock, term, sessions, streams, common };
+        let cache = tokio::sync::Mutex::default();
+        let shared = Shared { store, managers, usage, clock, term, sessions, streams, cache };
         let shared = Arc::new(shared);
         let receivers = Arc::new(Mutex::new(Some(receivers)));
         Dispatcher { shared, reports: sender, receivers }
@@ -239,7 +239,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             }
             result => result?,
         }
-        let mut period = liveness::period(&view);
+        let mut period = liveness::heartbeat_period(&view);
         let mut lease = None;
         let needed = || lease::is_needed(&self.shared.store.view(), &session.node_id);
         if session.needs_lease(needed) {

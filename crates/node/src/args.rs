@@ -26,51 +26,57 @@ const REGISTRY_CERTS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/docker/certs.d"]
 #[command(name = "swarmd", version, about)]
 pub struct Args {
     /// Directory for persistent state (identity, store, images, containers, volumes)
-    #[arg(long, default_value = "/var/lib/swarmd")]
+    #[arg(long, default_value = "/var/lib/swarmd", value_name = "DIR")]
     pub state_dir: PathBuf,
     /// Directory for runtime state (sockets, namespaces)
-    #[arg(long, default_value = "/run/swarmd")]
+    #[arg(long, default_value = "/run/swarmd", value_name = "DIR")]
     pub run_dir: PathBuf,
-    /// Local socket to listen on for swarmctl
-    #[arg(long, default_value = "unix:///run/swarmd/swarmd.sock")]
+    /// Socket to listen on for swarmctl connections
+    #[arg(long, default_value = "unix:///run/swarmd/swarmd.sock", value_name = "SOCKET")]
     pub host: String,
     /// Listen address for cluster traffic (format: ADDRESS:PORT)
-    #[arg(long, default_value = "0.0.0.0:2377")]
+    #[arg(long, default_value = "0.0.0.0:2377", value_name = "ADDRESS:PORT")]
     pub listen_addr: String,
     /// Address advertised to other nodes (default: the host's only address)
     #[arg(long)]
+    #[arg(value_name = "ADDRESS")]
     pub advertise_addr: Option<String>,
     /// Address for overlay network traffic (default: the advertised address)
     #[arg(long)]
+    #[arg(value_name = "ADDRESS")]
     pub data_path_addr: Option<String>,
     /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,
     /// Parent cgroup for all containers
-    #[arg(long, default_value = "swarmd")]
+    #[arg(long, default_value = "swarmd", value_name = "CGROUP")]
     pub cgroup_parent: String,
     /// Path to the shim binary (default: swarmd-shim next to swarmd)
     #[arg(long)]
+    #[arg(value_name = "PATH")]
     pub shim_path: Option<PathBuf>,
     /// Path to the WireGuard binary for encrypted networks (default: swarmd-wireguard next to swarmd)
     #[arg(long)]
+    #[arg(value_name = "PATH")]
     pub wireguard_path: Option<PathBuf>,
     /// Path to the DNS server binary (default: swarmd-dns next to swarmd)
     #[arg(long)]
+    #[arg(value_name = "PATH")]
     pub dns_path: Option<PathBuf>,
     /// Path to the binary that keeps the Docker API sockets open across restarts (default: swarmd-sockets next to swarmd)
     #[arg(long)]
+    #[arg(value_name = "PATH")]
     pub sockets_path: Option<PathBuf>,
     /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another engine uses the path
     /// (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
     pub docker_api_socket: Vec<SocketArg>,
-    /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each name= adds a hostname or
+    /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or
     /// address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME]; repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub docker_api_tcp: Vec<PortArg>,
     /// Address of the Prometheus metrics endpoint. A loopback address requires no authentication; any other address uses
-    /// TLS and requires the token or a certificate from 'swarmctl client create'
+    /// TLS and requires --metrics-token-file or a certificate from 'swarmctl client create'
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub metrics_addr: Option<SocketAddr>,
     /// File containing a token of at least 16 characters for metrics collectors without a client certificate
@@ -79,12 +85,12 @@ pub struct Args {
     /// URL of an OTLP/HTTP trace collector, such as http://127.0.0.1:4318
     #[arg(long, value_name = "URL", value_parser = parse_collector)]
     pub otlp: Option<String>,
-    /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each name= adds a hostname or address
+    /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or address
     /// to the certificate. Requires a manager (format: ADDRESS:PORT[,name=NAME])
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = docker_api::parse_ui_addr)]
     pub ui_addr: Option<PortArg>,
-    /// Set an engine label for engine.labels constraints (format: KEY=VALUE; repeatable)
-    #[arg(long = "label", value_parser = parse_label)]
+    /// Set an engine label for engine.labels constraints (repeatable)
+    #[arg(long = "label", value_parser = parse_label, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
     /// Advertise a generic resource as KIND=NUMBER, or as KIND=NAME for each named unit, such as gpu=UUID1 (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
@@ -99,15 +105,16 @@ pub struct Args {
     /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
-    /// Disk usage percentages at which removal of unused images starts and stops (HIGH:LOW, or off). Only images that
+    /// Remove unused images when disk usage reaches HIGH percent, until it is LOW percent ("off" to disable). Only
+    /// images that
     /// can be pulled again are removed
     #[arg(long, value_name = "HIGH:LOW", default_value = "85:75")]
     pub image_gc: Watermarks,
     /// Format of the log written to standard error
-    #[arg(long, default_value = "text")]
+    #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
     /// Log level (error, warn, info, debug, trace) or a tracing filter
-    #[arg(long, env = "SWARMD_LOG", default_value = LOG_LEVEL)]
+    #[arg(long, env = "SWARMD_LOG", default_value = LOG_LEVEL, value_name = "LEVEL")]
     pub log_level: String,
     /// Force a new single-manager cluster from the current state after the other managers are permanently lost. A second
     /// start with this flag is rejected
@@ -133,14 +140,16 @@ pub enum Command {
 pub struct RecoverArgs {
     /// Path to a snapshot or a manager's state directory
     #[arg(long)]
+    #[arg(value_name = "FILE|STATE_DIR")]
     pub from: PathBuf,
     /// File containing the recovery key or unlock key (default: prompt if required)
+    #[arg(value_name = "FILE")]
     #[arg(long)]
     pub key_file: Option<PathBuf>,
     /// Show the planned changes without applying them
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     pub yes: bool,
 }
@@ -151,6 +160,7 @@ pub struct InspectArgs {
     /// Path to the snapshot
     pub file: PathBuf,
     /// File containing the recovery key (default: prompt if required)
+    #[arg(value_name = "FILE")]
     #[arg(long)]
     pub key_file: Option<PathBuf>,
     /// Print the output as JSON

@@ -119,8 +119,9 @@ fn new_manager(
     subject: Option<&CertificateSubject>,
     settings: &Settings,
 ) -> NewManager {
-    let local_id =
-        subject.filter(|p| p.cluster_id == recovered.cluster_id()).map(|p| p.node_id.clone());
+    let local_id = subject
+        .filter(|subject| subject.cluster_id == recovered.cluster_id())
+        .map(|subject| subject.node_id.clone());
     let is_member = |id: &String| recovered.contains_node(id);
     let node_id =
         local_id.filter(is_member).or_else(|| recovered.node_id.clone().filter(is_member));
@@ -153,7 +154,8 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
     })
 }
 
-/// Writes the recovered state to a staging directory, then renames it over the state directory.
+/// Writes the recovered state to a staging directory, moves the old state to a backup and renames the staging
+/// directory into place.
 fn install_state(
     local: &StateDir,
     recovered: &RecoveredState,
@@ -185,7 +187,7 @@ fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(format!("{CLUSTER_DIR}.{suffix}"))
 }
 
-/// Returns an unused, timestamped backup path next to `path`.
+/// Returns a timestamped backup path next to `path`. Fails if the backup path already exists.
 fn backup_path(path: &Path, now: SystemTime) -> Result<PathBuf> {
     let seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let name =

@@ -173,7 +173,7 @@ fn remove_tree(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use swarm_ca::UnlockKey;
-    use swarm_disk::PowerCutRecorder;
+    use swarm_disk::PowerLossRecorder;
 
     use super::settings::RequestedAddresses;
     use super::vault::tests::identity;
@@ -208,7 +208,7 @@ mod tests {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let unlock_keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
         let (state, manager) = (StateDir::new(dir.path()), identity());
-        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
         state.save_identity(&manager).unwrap();
         state.save_settings(&settings()).unwrap();
         state.data_keys().unwrap();
@@ -220,7 +220,7 @@ mod tests {
         state.save_settings(&Settings { managers: Vec::new(), ..settings() }).unwrap();
 
         let mut previous = [false; 4];
-        for copy in cuts.finish().unwrap() {
+        for copy in recorder.finish().unwrap() {
             let state = StateDir::new(&copy);
             let vault = state.vault();
             if vault.is_locked().unwrap() {

@@ -23,7 +23,9 @@ use crate::offline::archive::ArchiveMeta;
 use crate::raft::admission::Admission;
 use crate::raft::consensus::Consensus;
 use crate::raft::election_timer::ElectionTimer;
-use crate::raft::election_timer::timeouts::Timeouts;
+use crate::raft::election_timer::timeouts::{
+    DEFAULT_ELECTION_TIMEOUT, DEFAULT_HEARTBEAT, Timeouts,
+};
 use crate::raft::log::Log;
 use crate::raft::network::PeerFactory;
 use crate::raft::runtime::RaftRuntime;
@@ -81,9 +83,8 @@ pub struct ReplicaConfig {
 }
 
 impl ReplicaConfig {
-    /// Default election timeout range, chosen so that writes resume within 2 s of a leader failure.
-    pub const ELECTION_TIMEOUT: (Duration, Duration) =
-        (Duration::from_millis(1000), Duration::from_millis(1500));
+    /// Default election timeout range.
+    pub const ELECTION_TIMEOUT: (Duration, Duration) = DEFAULT_ELECTION_TIMEOUT;
 
     /// Creates a configuration with the defaults: a 150 ms heartbeat, a 1–1.5 s election timeout, a snapshot every
     /// 10,000 entries or 64 MiB, and 500 retained entries.
@@ -98,7 +99,7 @@ impl ReplicaConfig {
             node_id: node_id.into(),
             addr: addr.into(),
             data_keys: data_keys.into(),
-            heartbeat: Duration::from_millis(150),
+            heartbeat: DEFAULT_HEARTBEAT,
             election: Self::ELECTION_TIMEOUT,
             snapshot_every: 10_000,
             snapshot_bytes: 64 << 20,

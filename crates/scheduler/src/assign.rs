@@ -37,7 +37,7 @@ impl Nodes for Assigner<'_> {
     fn assign(&mut self, index: usize) -> Option<Rank> {
         let ClusterView { nodes, rankings, .. } = &mut *self.cluster;
         let info = Arc::make_mut(nodes.get_mut(&rankings.ids[index])?);
-        info.reserve(self.task_id, &self.search.requirements.demand);
+        info.reserve(self.task_id, &self.search.requirements.reservation);
         rankings.mark_changed(index);
         self.search.rank(info, index)
     }

@@ -1,16 +1,16 @@
 //! The scheduler's view of the cluster.
 //!
 //! The caller keeps the view in sync with the store by adding and removing nodes and tasks individually. The operations
-//! are idempotent and can be applied in any order.
+//! are idempotent. A node must be added before its tasks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use swarm_api::{GenericResource, Node, PlacementStrategy, Task, TaskState};
 
-use crate::demand::Demand;
 use crate::node::{NodeInfo, PlacedTask};
 use crate::ranking::Rankings;
+use crate::reservation::Reservation;
 
 /// All nodes and their assigned tasks. Clones share unmodified data.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -44,12 +44,12 @@ impl ClusterView {
         let Some(info) = self.info_mut(&task.node_id) else { return };
         info.release(&task.id);
         let state = task.state();
-        if task.is_on_node() {
+        if task.occupies_node() {
             let not_evicted = task.eviction_reason.is_empty();
             let active = not_evicted && task.desired_state() <= TaskState::Complete;
-            let (demand, claims) =
-                (Arc::new(Demand::from_task(task)), task.assigned_generic_resources.clone());
-            info.insert_task(&task.id, PlacedTask { demand, claims, active });
+            let (reservation, claims) =
+                (Arc::new(Reservation::from_task(task)), task.assigned_generic_resources.clone());
+            info.insert_task(&task.id, PlacedTask { reservation, claims, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {
             info.record_failure(task);
@@ -63,19 +63,19 @@ impl ClusterView {
         {
             return;
         }
-        old.into_iter().for_each(|task| self.purge_task(task));
+        old.into_iter().for_each(|task| self.remove_task(task));
         new.into_iter().for_each(|task| self.put_task(task));
     }
 
     /// Releases the resources of a task.
-    pub fn remove_task(&mut self, node_id: &str, task_id: &str) {
+    pub fn release_task(&mut self, node_id: &str, task_id: &str) {
         if let Some(info) = self.info_mut(node_id) {
             info.release(task_id);
         }
     }
 
     /// Removes a task, including its entry in the failure history.
-    pub fn purge_task(&mut self, task: &Task) {
+    pub fn remove_task(&mut self, task: &Task) {
         if let Some(info) = self.info_mut(&task.node_id) {
             info.release(&task.id);
             info.remove_failure(task);
@@ -89,7 +89,7 @@ impl ClusterView {
 
     /// Modifies the tasks of a node. Unlike [`Self::info_mut`], this updates the cached rankings incrementally instead
     /// of invalidating them.
-    pub(crate) fn update_node<R>(
+    pub(crate) fn update_node_tasks<R>(
         &mut self,
         node_id: &str,
         update: impl FnOnce(&mut NodeInfo) -> R,
@@ -100,7 +100,7 @@ impl ClusterView {
     }
 
     /// Returns the generic resources assigned to a task.
-    pub fn claims(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
+    pub fn assigned_generic_resources(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
         let placed = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
         placed.map_or(&[][..], |placed| &placed.claims)
     }
@@ -114,8 +114,8 @@ impl ClusterView {
 /// Returns whether the change from `old` to `new` leaves the task's reservation unchanged.
 fn has_same_reservation(old: &Task, new: &Task) -> bool {
     let key = |task: &Task| (task.desired_state, task.spec_version);
-    old.is_on_node()
-        && new.is_on_node()
+    old.occupies_node()
+        && new.occupies_node()
         && key(old) == key(new)
         && old.node_id == new.node_id
         && old.eviction_reason == new.eviction_reason

@@ -71,7 +71,7 @@ impl Requirements {
                 message.into_iter().collect()
             }
             Filter::Resources => {
-                info.resources.shortages(&self.demand).map(describe_shortage).collect()
+                info.resources.shortages(&self.reservation).map(describe_shortage).collect()
             }
             Filter::Plugin => {
                 let missing =
@@ -92,7 +92,8 @@ impl Requirements {
             Filter::Constraints => self.unmet_constraints(&info.node),
             Filter::Platform => vec![self.describe_platform_mismatch(&info.node)],
             Filter::HostPort => {
-                let in_use = self.demand.host_ports.iter().filter(|port| info.is_port_in_use(port));
+                let in_use =
+                    self.reservation.host_ports.iter().filter(|port| info.is_port_in_use(port));
                 in_use
                     .map(|port| format!("host port {} is already in use", port_name(port)))
                     .collect()

@@ -8,8 +8,8 @@ use swarm_api::constraint::Constraint;
 use swarm_api::feature_gate::{self, Feature};
 use swarm_api::{Node, Platform, Plugin, TaskSpec, mount};
 
-use crate::demand::Demand;
 use crate::node::NodeInfo;
+use crate::reservation::Reservation;
 
 /// A node filter. Filters are evaluated in declaration order, and summaries count only the first failure per node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ const BUILTIN_DRIVERS: [(&str, &[&str]); 3] = [
 
 /// Node requirements shared by the tasks of a group.
 pub(crate) struct Requirements {
-    pub(crate) demand: Arc<Demand>,
+    pub(crate) reservation: Arc<Reservation>,
     /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control API rejects such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
     pub(crate) platforms: Vec<(String, String)>,
@@ -49,13 +49,17 @@ pub(crate) struct Requirements {
 }
 
 impl Requirements {
-    pub(crate) fn new(demand: Demand, spec: &TaskSpec, network_drivers: &[&str]) -> Requirements {
+    pub(crate) fn new(
+        reservation: Reservation,
+        spec: &TaskSpec,
+        network_drivers: &[&str],
+    ) -> Requirements {
         let placement = spec.placement.as_ref();
         let texts = placement.map_or(&[][..], |p| &p.constraints);
         let mounts = spec.container.as_ref().map_or(&[][..], |c| &c.mounts);
         Requirements {
             drivers: drivers(spec, network_drivers),
-            demand: Arc::new(demand),
+            reservation: Arc::new(reservation),
             constraints: texts.iter().map(|text| Constraint::parse(text).ok()).collect(),
             platforms: placement
                 .map_or(&[][..], |p| &p.platforms)
@@ -78,7 +82,7 @@ impl Requirements {
         match filter {
             Filter::Ready => !info.is_available(),
             Filter::Disk => info.node.full_disk().is_some(),
-            Filter::Resources => !info.has_resources(&self.demand),
+            Filter::Resources => !info.has_resources(&self.reservation),
             Filter::Plugin => {
                 self.drivers.iter().any(|driver| is_driver_missing(&info.node, driver))
             }
@@ -90,13 +94,14 @@ impl Requirements {
                 !self.constraints.as_ref().is_some_and(all_match)
             }
             Filter::Platform => !self.matches_platform(info),
-            Filter::HostPort => !info.has_ports(&self.demand),
+            Filter::HostPort => !info.has_ports(&self.reservation),
             Filter::MaxReplicas => {
-                let replicas = || info.active_for_service(&self.demand.service_id) as u64;
+                let replicas = || info.active_for_service(&self.reservation.service_id) as u64;
                 self.max_replicas > 0 && replicas() >= self.max_replicas
             }
             Filter::SingleWriter => {
-                self.is_exclusive_writer && info.active_for_service(&self.demand.service_id) > 0
+                self.is_exclusive_writer
+                    && info.active_for_service(&self.reservation.service_id) > 0
             }
         }
     }

@@ -10,7 +10,6 @@
 
 mod assign;
 mod cluster;
-mod demand;
 mod explain;
 mod filter;
 #[cfg(test)]
@@ -22,16 +21,17 @@ mod preference;
 mod ranking;
 mod rebalance;
 mod replace;
+mod reservation;
 mod resources;
 mod schedule;
 mod search;
 mod spread;
 
 pub use cluster::ClusterView;
-pub use demand::Demand;
 pub use explain::{NodeFit, explain};
 pub use group::{Candidate, Decision, Group, Outcome, Predecessor, Preemption};
 pub use node::NodeInfo;
 pub use rebalance::{Imbalance, Limits, Move, rebalance};
+pub use reservation::Reservation;
 pub use resources::NodeResources;
 pub use schedule::schedule;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use swarm_api::time::to_nanos;
 use swarm_api::{GenericResource, Node, Task};
 
-use crate::demand::Demand;
+use crate::reservation::Reservation;
 use crate::resources::NodeResources;
 
 /// Time window in which task failures affect a node's rank, in nanoseconds.
@@ -35,7 +35,7 @@ pub struct NodeInfo {
 /// Resources and ports reserved by a task on its node.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PlacedTask {
-    pub(crate) demand: Arc<Demand>,
+    pub(crate) reservation: Arc<Reservation>,
     /// Generic resources assigned to the task.
     pub(crate) claims: Vec<GenericResource>,
     /// Whether the task should keep running. Only active tasks are counted for spreading.
@@ -57,12 +57,12 @@ impl NodeInfo {
         self.node.is_available()
     }
 
-    pub(crate) fn has_resources(&self, demand: &Demand) -> bool {
-        self.resources.shortages(demand).next().is_none()
+    pub(crate) fn has_resources(&self, reservation: &Reservation) -> bool {
+        self.resources.shortages(reservation).next().is_none()
     }
 
-    pub(crate) fn has_ports(&self, demand: &Demand) -> bool {
-        !demand.host_ports.iter().any(|port| self.is_port_in_use(port))
+    pub(crate) fn has_ports(&self, reservation: &Reservation) -> bool {
+        !reservation.host_ports.iter().any(|port| self.is_port_in_use(port))
     }
 
     pub(crate) fn is_port_in_use(&self, port: &(i32, u32)) -> bool {
@@ -86,10 +86,11 @@ impl NodeInfo {
     }
 
     /// Reserves the resources of a newly assigned task.
-    pub(crate) fn reserve(&mut self, task_id: &str, demand: &Arc<Demand>) {
+    pub(crate) fn reserve(&mut self, task_id: &str, reservation: &Arc<Reservation>) {
         self.release(task_id);
-        let claims = self.resources.claim(demand);
-        self.insert_task(task_id, PlacedTask { demand: Arc::clone(demand), claims, active: true });
+        let claims = self.resources.claim(reservation);
+        let reservation = Arc::clone(reservation);
+        self.insert_task(task_id, PlacedTask { reservation, claims, active: true });
     }
 
     pub(crate) fn insert_task(&mut self, task_id: &str, placed: PlacedTask) {
@@ -104,13 +105,13 @@ impl NodeInfo {
     }
 
     fn update_counts(&mut self, placed: &PlacedTask, sign: i64) {
-        let demand = &placed.demand;
-        self.resources.update_reserved(demand, &placed.claims, sign);
-        for port in &demand.host_ports {
+        let reservation = &placed.reservation;
+        self.resources.update_reserved(reservation, &placed.claims, sign);
+        for port in &reservation.host_ports {
             adjust_count(&mut self.host_ports, *port, sign);
         }
         if placed.active {
-            adjust_count(&mut self.active_by_service, demand.service_id.as_str().into(), sign);
+            adjust_count(&mut self.active_by_service, reservation.service_id.as_str().into(), sign);
             self.active = self.active.saturating_add_signed(sign as isize);
         }
     }

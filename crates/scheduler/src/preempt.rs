@@ -45,7 +45,7 @@ pub(crate) fn preempt(
             info.insert_task(id, PlacedTask { active: false, ..placed });
         }
     }
-    info.reserve(task.task_id, &search.requirements.demand);
+    info.reserve(task.task_id, &search.requirements.reservation);
     Some(Preemption { node_id, displaced })
 }
 
@@ -61,7 +61,7 @@ fn preemption_cost(
     let mut candidates: Vec<(i32, String)> = info
         .tasks
         .iter()
-        .map(|(id, placed)| (service_priority(&placed.demand.service_id), id.to_string()))
+        .map(|(id, placed)| (service_priority(&placed.reservation.service_id), id.to_string()))
         .filter(|(priority, _)| *priority < task_priority)
         .collect();
     candidates.sort_unstable();

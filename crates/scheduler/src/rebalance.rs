@@ -71,9 +71,9 @@ pub fn rebalance(
 
 fn apply_move(cluster: &mut ClusterView, group: &Group<'_>, task_move: &Move, now_ns: i64) {
     let search = Search::new(cluster, group, now_ns);
-    cluster.remove_task(&task_move.from, &task_move.task_id);
+    cluster.release_task(&task_move.from, &task_move.task_id);
     if let Some(info) = cluster.info_mut(&task_move.to) {
-        info.reserve(&task_move.task_id, &search.requirements.demand);
+        info.reserve(&task_move.task_id, &search.requirements.reservation);
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn replace(
         }
         overlap_failure = summarize_candidates(cluster, search, task);
     }
-    let placed = cluster.update_node(old.node_id, |info| info.release(old.task_id)).flatten();
+    let placed = cluster.update_node_tasks(old.node_id, |info| info.release(old.task_id)).flatten();
     let assigned = try_assign(cluster, search, task);
     let reason = if assigned.is_none() {
         summarize_candidates(cluster, search, task)
@@ -31,7 +31,7 @@ pub(crate) fn replace(
         String::new()
     };
     if let Some(placed) = placed {
-        cluster.update_node(old.node_id, |info| info.insert_task(old.task_id, placed));
+        cluster.update_node_tasks(old.node_id, |info| info.insert_task(old.task_id, placed));
     }
     decision(match assigned {
         Some(node_id) => Outcome::StopFirst { node_id, reason: overlap_failure },
@@ -48,7 +48,8 @@ fn try_assign(
     let Some(node_id) = task.node_id else { return assign_best(cluster, search, task.task_id) };
     let requirements = &search.requirements;
     cluster.node(node_id).filter(|info| requirements.first_failed(info).is_none())?;
-    cluster.update_node(node_id, |info| info.reserve(task.task_id, &requirements.demand))?;
+    cluster
+        .update_node_tasks(node_id, |info| info.reserve(task.task_id, &requirements.reservation))?;
     Some(node_id.to_owned())
 }
 

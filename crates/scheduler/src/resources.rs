@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::{GenericResource, Resources, Task};
 
-use crate::demand::{Demand, generic_counts};
+use crate::reservation::{Reservation, generic_counts};
 
 /// Resource amounts by kind.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -57,15 +57,15 @@ impl NodeResources {
     /// Reserves the task's resources, including its assigned named resources. Returns `false` if the task does not fit
     /// or a named resource no longer exists.
     pub fn try_reserve(&mut self, task: &Task) -> bool {
-        let demand = Demand::from_task(task);
+        let reservation = Reservation::from_task(task);
         let exists = |claim: &GenericResource| {
             let names = self.names.get(&claim.kind);
             claim.names.iter().all(|name| names.is_some_and(|names| names.contains(name)))
         };
         let fits = task.assigned_generic_resources.iter().all(exists)
-            && self.shortages(&demand).next().is_none();
+            && self.shortages(&reservation).next().is_none();
         if fits {
-            self.update_reserved(&demand, &task.assigned_generic_resources, 1);
+            self.update_reserved(&reservation, &task.assigned_generic_resources, 1);
         }
         fits
     }
@@ -83,8 +83,8 @@ impl NodeResources {
     }
 
     /// Selects the generic resources for a task, choosing specific instances of named resources.
-    pub(crate) fn claim(&self, demand: &Demand) -> Vec<GenericResource> {
-        let requested = demand.generic.iter().filter(|(_, count)| *count > 0);
+    pub(crate) fn claim(&self, reservation: &Reservation) -> Vec<GenericResource> {
+        let requested = reservation.generic.iter().filter(|(_, count)| *count > 0);
         let claim = |(kind, count): &(String, i64)| {
             let (kind, count) = (kind.clone(), *count);
             let Some(names) = self.names.get(&kind) else {
@@ -111,13 +111,13 @@ impl NodeResources {
     /// Adds (`sign` = 1) or removes (`sign` = -1) a task's reservations and named resources.
     pub(crate) fn update_reserved(
         &mut self,
-        demand: &Demand,
+        reservation: &Reservation,
         claims: &[GenericResource],
         sign: i64,
     ) {
-        self.reserved.nano_cpus += sign * demand.nano_cpus;
-        self.reserved.memory_bytes += sign * demand.memory_bytes;
-        for (kind, count) in &demand.generic {
+        self.reserved.nano_cpus += sign * reservation.nano_cpus;
+        self.reserved.memory_bytes += sign * reservation.memory_bytes;
+        for (kind, count) in &reservation.generic {
             let reserved = self.reserved.generic.entry(kind.clone()).or_default();
             *reserved += sign * count;
             if *reserved == 0 {
@@ -139,16 +139,21 @@ impl NodeResources {
     /// Returns the requested resources that are insufficient. Empty if the task fits.
     pub(crate) fn shortages<'a>(
         &'a self,
-        demand: &'a Demand,
+        reservation: &'a Reservation,
     ) -> impl Iterator<Item = Shortage<'a>> {
         let (total, reserved) = (&self.total, &self.reserved);
         let amount =
             |amounts: &Amounts, kind: &str| amounts.generic.get(kind).copied().unwrap_or(0);
         let builtin = [
-            (ResourceKind::Cpus, demand.nano_cpus, total.nano_cpus, reserved.nano_cpus),
-            (ResourceKind::Memory, demand.memory_bytes, total.memory_bytes, reserved.memory_bytes),
+            (ResourceKind::Cpus, reservation.nano_cpus, total.nano_cpus, reserved.nano_cpus),
+            (
+                ResourceKind::Memory,
+                reservation.memory_bytes,
+                total.memory_bytes,
+                reserved.memory_bytes,
+            ),
         ];
-        let generic = demand.generic.iter().map(move |(kind, requested)| {
+        let generic = reservation.generic.iter().map(move |(kind, requested)| {
             (ResourceKind::Generic(kind), *requested, amount(total, kind), amount(reserved, kind))
         });
         builtin.into_iter().chain(generic).filter_map(|(kind, requested, total, reserved)| {

@@ -45,7 +45,7 @@ fn validate_preassigned(
                 no_suitable_node_message(std::iter::once(filter))
             }),
             None => {
-                info.reserve(task.task_id, &requirements.demand);
+                info.reserve(task.task_id, &requirements.reservation);
                 Outcome::Node(node_id.to_owned())
             }
         },

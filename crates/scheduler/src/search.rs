@@ -6,11 +6,11 @@ use std::sync::Arc;
 use swarm_api::{PlacementPreference, PlacementStrategy};
 
 use crate::cluster::ClusterView;
-use crate::demand::Demand;
 use crate::filter::{Filter, Requirements};
 use crate::group::Group;
 use crate::node::NodeInfo;
 use crate::ranking::{BaseRank, Profile, Ranking};
+use crate::reservation::Reservation;
 use crate::spread::{Branch, Nodes, Rank};
 
 /// Requirements and ranking parameters of a group.
@@ -24,11 +24,11 @@ pub(crate) struct Search<'g> {
 
 impl<'g> Search<'g> {
     pub(crate) fn new(cluster: &ClusterView, group: &'g Group<'g>, now_ns: i64) -> Search<'g> {
-        let demand = Demand::new(group.service_id, group.spec, group.ports);
+        let reservation = Reservation::new(group.service_id, group.spec, group.ports);
         // Without reservations a node never fills up, so binpacking would put every task on one node.
-        let reserves = demand.nano_cpus > 0 || demand.memory_bytes > 0;
+        let reserves = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && reserves;
-        let requirements = Requirements::new(demand, group.spec, &group.network_drivers);
+        let requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
         Search { group, requirements, now_ns, binpack }
     }
 

@@ -156,7 +156,7 @@ impl Containers {
         if let Err(error) = self.inner.engine.set_metadata(&container.id, settings.to_value()).await
         {
             // The container would be misconfigured without its settings.
-            self.discard(&container.id).await;
+            self.remove_exited_locked(&container.id).await;
             return Err(error.into());
         }
         Ok(container)

@@ -43,14 +43,15 @@ impl Containers {
         if force {
             return Ok(());
         }
-        let (name, hint) = (&container.name, "stop the container before removing or force");
+        let name = &container.name;
+        let hint = "stop the container before removing or force remove";
         Err(ContainersError::InvalidState(format!(
-            "cannot remove container \"/{name}\": container is {state}: {hint} remove"
+            "cannot remove container \"/{name}\": container is {state}: {hint}"
         )))
     }
 
     /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must hold the container's lock.
-    pub(crate) async fn discard(&self, id: &str) {
+    pub(crate) async fn remove_exited_locked(&self, id: &str) {
         self.release_network(id).await;
         match self.inner.engine.remove(id, RemoveVolumes::Anonymous).await {
             Ok(()) | Err(EngineError::NotFound(_)) => self.remove_entry(id),
@@ -62,7 +63,7 @@ impl Containers {
 
     /// Releases the network resources from the container's last run and saves the updated settings. The caller must hold
     /// the container's lock.
-    pub(crate) async fn release_and_save(&self, id: &str) {
+    pub(crate) async fn release_network_and_save(&self, id: &str) {
         if let Some(settings) = self.release_network(id).await {
             self.save_settings(id, &settings).await;
         }

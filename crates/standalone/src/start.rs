@@ -59,7 +59,7 @@ impl Containers {
             container.phase != Phase::Running && Settings::from_container(&container).auto_remove
         };
         if result.is_err() && self.get_standalone(id).is_ok_and(should_remove) {
-            self.discard(id).await;
+            self.remove_exited_locked(id).await;
         }
         result
     }

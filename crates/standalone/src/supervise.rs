@@ -82,7 +82,7 @@ impl Containers {
     async fn resume_container(&self, container: &ContainerState) -> Result<()> {
         if container.metadata().is_null() {
             // The previous daemon was killed during creation, before the client received the container ID.
-            self.discard(&container.id).await;
+            self.remove_exited_locked(&container.id).await;
             return Ok(());
         }
         let settings = Settings::from_container(container);
@@ -102,7 +102,7 @@ impl Containers {
             Phase::Exited(_) if settings.started => self.spawn_exit_handler(container.id.clone()),
             // The client disconnected before starting the container.
             Phase::Created | Phase::Exited(_) if settings.auto_remove => {
-                self.discard(&container.id).await;
+                self.remove_exited_locked(&container.id).await;
             }
             Phase::Exited(_) if settings.restart.starts_with_daemon(settings.was_stopped) => {
                 self.schedule_restart(container.id.clone(), Duration::ZERO, false);
@@ -153,7 +153,7 @@ impl Containers {
             return;
         }
         if self.is_restarting(&container) {
-            self.release_and_save(id).await;
+            self.release_network_and_save(id).await;
             let uptime = entry
                 .state
                 .lock()
@@ -163,9 +163,9 @@ impl Containers {
             entry.state.lock().restart_delay = Some(delay);
             self.schedule_restart(id.to_owned(), delay, true);
         } else if Settings::from_container(&container).auto_remove {
-            self.discard(id).await;
+            self.remove_exited_locked(id).await;
         } else {
-            self.release_and_save(id).await;
+            self.release_network_and_save(id).await;
         }
     }
 

@@ -27,7 +27,7 @@ pub struct Cluster {
     pub quotas: BTreeMap<String, StackQuotaStatus>,
 }
 
-/// Tasks grouped by owner ID.
+/// Tasks grouped by service ID.
 pub type TaskGroups<'a> = HashMap<&'a str, Vec<&'a Task>>;
 
 impl Cluster {
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the nodes with managers first, then sorted by name.
+    /// Returns the nodes with managers first. Within a role, down nodes are last, and ties are sorted by hostname.
     pub fn sorted_nodes(&self) -> Vec<&Node> {
         let mut nodes: Vec<&Node> = self.nodes.values().collect();
         nodes.sort_by(|a, b| {
@@ -166,6 +166,12 @@ mod tests {
         assert_eq!(cluster.nodes["n"], node(5));
         cluster.apply(event(ChangeAction::Updated, node(6)));
         assert_eq!(cluster.nodes["n"], node(6));
+    }
+
+    #[test]
+    fn watch_event_preserves_manager_status() {
+        let mut cluster = Cluster::default();
+        cluster.apply(event(ChangeAction::Created, node(6)));
         let leader_status = Some(ManagerStatus { leader: true, ..ManagerStatus::default() });
         let manager = |version| {
             let manager_status = Some(ManagerStatus::default());

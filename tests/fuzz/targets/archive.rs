@@ -7,11 +7,11 @@ use std::slice;
 
 use libfuzzer_sys::fuzz_target;
 
-mod sketch;
+mod generator;
 mod store;
 
 fuzz_target!(|input: &[u8]| {
-    let archive = Cursor::new(sketch::archive(input, sketch::OUTER_END));
+    let archive = Cursor::new(generator::archive(input, generator::OUTER_SEPARATOR));
     store::with(async |store| {
         let loaded = store.load(archive).await?;
         for image in &loaded {

@@ -16,12 +16,12 @@ fuzz_target!(|text: &str| {
         fs::write(".env", dotenv).expect("failed to write .env");
     }
     let env = BTreeMap::from([("TAG".to_owned(), "1".to_owned())]);
-    let read = |text: &str| load(&[Source::Stdin(text.to_owned())], &env, "s");
+    let load_text = |text: &str| load(&[Source::Stdin(text.to_owned())], &env, "s");
     let render_file = |variables| render(&[Source::Stdin(file.to_owned())], &env, variables);
     let _ = render_file(false);
-    if let Ok(stack) = read(file) {
+    if let Ok(stack) = load_text(file) {
         let rendered = render_file(true).expect("loaded stack should render");
-        let reloaded = read(&rendered.text).expect("rendered stack should load");
+        let reloaded = load_text(&rendered.text).expect("rendered stack should load");
         assert!(stack.services == reloaded.services, "{}", rendered.text);
     }
     if !dotenv.is_empty() {

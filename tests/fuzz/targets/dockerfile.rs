@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use swarm_dockerfile::{Dockerfile, Ignore, excerpt, trigger};
+use swarm_dockerfile::{Dockerfile, Ignore, excerpt, parse_trigger};
 
 /// Length in bytes of the longest variable value.
 const MAX_VALUE_LEN: usize = 4000;
@@ -26,7 +26,7 @@ fuzz_target!(|text: &str| {
         Err(error) => assert!(error.line > 0 && !error.message.is_empty()),
     }
     let (patterns, path) = text.rsplit_once('\n').unwrap_or((text, "a/b"));
-    let _ = trigger(path, 1);
+    let _ = parse_trigger(path, 1);
     if let Ok(ignore) = Ignore::parse(patterns) {
         let _ = ignore.ignores(path);
     }

@@ -6,11 +6,11 @@ use std::io::Cursor;
 use libfuzzer_sys::fuzz_target;
 use swarm_engine::image::{NewImage, is_archive};
 
-mod sketch;
+mod generator;
 mod store;
 
 fuzz_target!(|input: &[u8]| {
     let _ = is_archive(input);
-    let archive = Cursor::new(sketch::archive(input, sketch::END));
+    let archive = Cursor::new(generator::archive(input, generator::SEPARATOR));
     store::with(async |store| store.import(archive, NewImage::default()).await.map(drop));
 });

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 use swarm_engine::log::reader::read;
-use swarm_engine::log::segment;
+use swarm_engine::log::segment_path;
 use swarm_engine::log::writer::{Splitter, Writer};
 use swarm_engine::{LogLine, LogOptions, LogStream};
 use tokio::runtime::Builder;
@@ -40,7 +40,7 @@ fuzz_target!(|input: &[u8]| {
         );
     } else {
         for (number, records) in [(1, first), (2, second)] {
-            fs::write(segment(&dir, number), records).expect("failed to write segment");
+            fs::write(segment_path(&dir, number), records).expect("failed to write segment");
         }
         for options in [LogOptions::default(), tail, LogOptions { stdout: false, ..tail }] {
             let _ = lines(&dir, options);

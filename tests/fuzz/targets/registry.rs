@@ -12,7 +12,7 @@ use swarm_engine::image::{PullOptions, RegistryAuth};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-mod sketch;
+mod generator;
 mod store;
 
 /// Fixed port, so that responses can refer back to the server.
@@ -57,10 +57,10 @@ type Responses = VecDeque<(String, Vec<u8>)>;
 
 fn responses(input: &[u8]) -> Responses {
     let (mut responses, mut digests) = (Responses::new(), Vec::new());
-    for response in input.split(|byte| *byte == sketch::END).rev() {
-        let response = sketch::with_digests(response, &digests);
+    for response in input.split(|byte| *byte == generator::SEPARATOR).rev() {
+        let response = generator::with_digests(response, &digests);
         let body = body_offset(&response).unwrap_or(response.len());
-        let digest = sketch::sha256_hex(&response[body..]);
+        let digest = generator::sha256_hex(&response[body..]);
         digests.push(digest.clone());
         responses.push_front((digest, response));
     }

@@ -25,20 +25,20 @@ use fields::Fields;
 use query::Filters;
 
 fuzz_target!(|body: &[u8]| {
-    let read = || Fields::parse(body);
-    if let Ok(read) = read().and_then(service_spec::read) {
+    let parse_body = || Fields::parse(body);
+    if let Ok(parsed) = parse_body().and_then(service_spec::parse) {
         // Clients send inspected specs back in updates, so specs must round-trip.
-        let json = spec::service(&read).to_string();
-        let reparsed = Fields::parse(json.as_bytes()).and_then(service_spec::read);
+        let json = spec::service(&parsed).to_string();
+        let reparsed = Fields::parse(json.as_bytes()).and_then(service_spec::parse);
         let reparsed = reparsed.expect("serialized spec should parse");
         assert_eq!(spec::service(&reparsed).to_string(), json);
     }
-    let _ = read().and_then(|body| container_spec::read("name", body));
+    let _ = parse_body().and_then(|body| container_spec::parse("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
     if let Ok(filters) = Filters::parse(text) {
         let _ = (
             filters.until(),
-            filters.of_objects(),
+            filters.to_object_filters(),
             filters.patterns("name").map(|names| names.matches("shop_web")),
         );
         let _ = filters.match_prune_labels(None);
@@ -47,6 +47,7 @@ fuzz_target!(|body: &[u8]| {
         let mut headers = HeaderMap::new();
         headers.insert("x-registry-auth", header.clone());
         headers.insert("x-registry-config", header);
-        let _ = (registry_auth::of(&headers, "a"), registry_auth::all(&headers));
+        let _ =
+            (registry_auth::for_image(&headers, "a"), registry_auth::for_all_registries(&headers));
     }
 });

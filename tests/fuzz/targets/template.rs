@@ -13,19 +13,19 @@ mod ctl {
     pub mod template;
 }
 
-use ctl::template::{Subject, Template};
+use ctl::template::{DataKind, Template};
 
 static OBJECT: LazyLock<Value> = LazyLock::new(|| {
     let golden = include_str!("../../../crates/ctl/src/template/golden.json");
-    let mut golden: Value = serde_json::from_str(golden).expect("JSON");
+    let mut golden: Value = serde_json::from_str(golden).expect("golden file should be valid JSON");
     golden["data"].take()
 });
 
 fuzz_target!(|text: &str| {
-    for subject in [Subject::Object, Subject::Row] {
-        if let Ok(template) = Template::parse(text, subject) {
+    for kind in [DataKind::Object, DataKind::Row] {
+        if let Ok(template) = Template::parse(text, kind) {
             let _ = template.render(&OBJECT);
-            let _ = template.heading(|field| field.to_uppercase());
+            let _ = template.render_header(|field| field.to_uppercase());
         }
     }
 });

@@ -32,17 +32,17 @@ static NETWORK: LazyLock<Network> = LazyLock::new(|| {
     Network::new(protocol::Network { vni: VNI, gateways, transit: false, members })
 });
 
-static MESH_PORT: LazyLock<Mesh> = LazyLock::new(|| {
-    let [own, peer] = [2, 1].map(|n| PrivateKey::new([n; 32]));
-    let (own_public, peer) = (own.public(), peer.public());
-    let shared_key = SharedKey::derive(&[7; 32], &own_public, &peer);
-    let key_pairs = vec![KeyPair { own: own_public, peer, shared_key }];
+static MESH: LazyLock<Mesh> = LazyLock::new(|| {
+    let [local, peer] = [2, 1].map(|n| PrivateKey::new([n; 32]));
+    let (local_public, peer) = (local.public(), peer.public());
+    let shared_key = SharedKey::derive(&[7; 32], &local_public, &peer);
+    let key_pairs = vec![KeyPair { local: local_public, peer, shared_key }];
     let (address, port) = (ENDPOINTS.source, 51820);
     let config = protocol::Mesh {
         port,
         address: ENDPOINTS.target,
         vxlan_port: ENDPOINTS.port,
-        keys: vec![own],
+        keys: vec![local],
         peers: vec![Peer { id: "node1".into(), address, port, key_pairs }],
     };
     Mesh::default().reconfigured(&config, || 1)
@@ -71,7 +71,7 @@ fn packets(mut bytes: &[u8]) -> Vec<&[u8]> {
 
 /// Processes decrypted packets from a peer node.
 fn from_node(packets: &[&[u8]]) {
-    let (mut filter, mut merged, mut written) = (NETWORK.source_filter("node1"), 0, 0);
+    let (mut filter, mut accepted, mut written) = (NETWORK.source_filter("node1"), 0, 0);
     let mut write = |header: &Header, parts: &[&[u8]]| {
         let mut frame = parts.concat();
         match header.gso {
@@ -88,11 +88,11 @@ fn from_node(packets: &[&[u8]]) {
     for inner in packets.iter().filter_map(|packet| vxlan::decapsulate(&ENDPOINTS, packet)) {
         if filter.allows(inner.frame) {
             coalescer.push((inner.frame, inner.partial_checksum), &mut write);
-            merged += 1;
+            accepted += 1;
         }
     }
     coalescer.flush(&mut write);
-    assert_eq!(merged, written, "a frame was lost or duplicated");
+    assert_eq!(accepted, written, "a frame was lost or duplicated");
 }
 
 /// Processes an outgoing packet from the kernel.
@@ -101,21 +101,21 @@ fn from_container(packet: &[u8]) {
         return;
     };
     let Some(header) = Header::parse(header) else { return };
-    let mut bytes = [&[0; vxlan::HEADER], frame].concat();
-    let Some(mut segments) = Segmenter::new(header, &mut bytes, vxlan::HEADER) else { return };
-    let (max_len, partial_checksum) = (segments.longest(), segments.partial_checksum());
+    let mut bytes = [&[0; vxlan::HEADER_LEN], frame].concat();
+    let Some(mut segments) = Segmenter::new(header, &mut bytes, vxlan::HEADER_LEN) else { return };
+    let (max_len, partial_checksum) = (segments.max_len(), segments.partial_checksum());
     let encapsulation = Encapsulation { endpoints: ENDPOINTS, vni: VNI, flow: 1, partial_checksum };
     while let Some(segment) = segments.next_segment() {
         encapsulation.write(segment);
-        assert!(segment.len() <= vxlan::HEADER + max_len);
+        assert!(segment.len() <= vxlan::HEADER_LEN + max_len);
     }
 }
 
 /// Processes a datagram from an unauthenticated source.
 fn from_unknown_host(datagram: &[u8]) {
     let from = SocketAddr::from((ENDPOINTS.source, 51820));
-    MESH_PORT.reset_limits();
-    if let Incoming::Tunnel(_, tunnel) = MESH_PORT.incoming(datagram, from) {
+    MESH.reset_limits();
+    if let Incoming::Tunnel(_, tunnel) = MESH.incoming(datagram, from) {
         let mut out = vec![0; datagram.len() + OVERHEAD];
         let _ = tunnel.session().decrypt(from.ip(), datagram, &mut out);
     }

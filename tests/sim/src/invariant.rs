@@ -55,7 +55,7 @@ impl Observation<'_> {
 /// A property that must hold throughout a run.
 trait Invariant: Send {
     /// Checks an observation of a replica.
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String>;
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String>;
 
     /// Checks an RPC sent by a replica.
     fn observe_rpc(&mut self, _rpc: &RpcSummary) -> Result<(), String> {
@@ -92,8 +92,8 @@ impl Default for Invariants {
 }
 
 impl Invariants {
-    pub fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        self.0.iter_mut().try_for_each(|invariant| invariant.obs(obs))
+    pub fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+        self.0.iter_mut().try_for_each(|invariant| invariant.check(obs))
     }
 
     pub fn observe_rpc(&mut self, rpc: &RpcSummary) -> Result<(), String> {

@@ -108,8 +108,8 @@ impl World {
     }
 
     /// Calls a closure with the run's random number generator.
-    pub fn with_rng<T>(&self, with_rng: impl FnOnce(&mut StdRng) -> T) -> T {
-        with_rng(&mut self.rng.lock())
+    pub fn with_rng<T>(&self, f: impl FnOnce(&mut StdRng) -> T) -> T {
+        f(&mut self.rng.lock())
     }
 
     /// Returns `true` with the given probability.
@@ -222,7 +222,7 @@ impl World {
             view: &view,
             digest,
         };
-        let outcome = self.invariants.lock().obs(&obs);
+        let outcome = self.invariants.lock().check(&obs);
         if restarted
             || observed.status.is_leader != status.is_leader
             || observed.status.voters != status.voters

@@ -27,9 +27,9 @@ struct Placeholders(BTreeMap<String, String>);
 
 impl Placeholders {
     fn expand(&self, text: &str) -> String {
-        let expand =
+        let substitute =
             |text: String, (name, id): (&String, &String)| text.replace(&format!("{{{name}}}"), id);
-        self.0.iter().fold(text.to_owned(), expand)
+        self.0.iter().fold(text.to_owned(), substitute)
     }
 
     fn expand_json(&self, body: &Value) -> Value {

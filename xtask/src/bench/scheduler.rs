@@ -6,12 +6,12 @@ use anyhow::Result;
 use super::example;
 use super::report::Report;
 
-/// Runs the benchmark. `tasks` optionally overrides the cluster's task count.
-pub fn run(tasks: &[String]) -> Result<()> {
+/// Runs the benchmark. `args` may contain a task count that overrides the cluster's default.
+pub fn run(args: &[String]) -> Result<()> {
     let mut report = Report::default();
     example::measure("swarm-scheduler", "placements", &mut report, |_| {})?;
     example::measure("swarm-manager", "scale_up", &mut report, |command| {
-        command.args(tasks);
+        command.args(args);
     })?;
     println!("\n{}", report.table());
     Ok(())

@@ -10,7 +10,7 @@ use crate::process;
 
 /// Installs packages, first updating the package lists if any package is not listed.
 pub fn install(packages: &[&str]) -> Result<()> {
-    if !packages.iter().all(|package| is_listed(package)) {
+    if !packages.iter().all(|package| has_candidate(package)) {
         update()?;
     }
     let args = ["install", "-q", "--yes", "--no-install-recommends"];
@@ -27,8 +27,8 @@ pub fn update() -> Result<()> {
     process::run(apt().args(["update", "-q"])).context("failed to update package lists")
 }
 
-/// Extracts the first available package into `dir`, without installing or starting it.
-pub fn unpack(packages: &[&str], dir: &Path) -> Result<()> {
+/// Downloads and extracts the first available package into `dir`, without installing or starting it.
+pub fn download_and_extract(packages: &[&str], dir: &Path) -> Result<()> {
     if download(packages, dir).is_err() {
         update()?;
         download(packages, dir)?;
@@ -36,8 +36,12 @@ pub fn unpack(packages: &[&str], dir: &Path) -> Result<()> {
     extract(dir)
 }
 
-/// Extracts packages from a newer Debian release into `dir`. The system's package lists are not modified.
-pub fn unpack_from_release(release: &str, packages: &[&str], dir: &Path) -> Result<()> {
+/// Downloads and extracts packages from a newer Debian release into `dir`. The system's package lists are not modified.
+pub fn download_and_extract_from_release(
+    release: &str,
+    packages: &[&str],
+    dir: &Path,
+) -> Result<()> {
     let format = "$(CODENAME) $(REPO_URI)";
     let archives =
         apt().args(["indextargets", "--format", format, "Identifier: Packages"]).output();
@@ -90,14 +94,14 @@ fn extract(dir: &Path) -> Result<()> {
 }
 
 fn download(packages: &[&str], dir: &Path) -> Result<()> {
-    let package = packages.iter().find(|package| is_listed(package));
+    let package = packages.iter().find(|package| has_candidate(package));
     let package =
         package.with_context(|| format!("package not found: {}", packages.join(" or ")))?;
     process::run(apt().args(["download", "-q", package]).current_dir(dir))
 }
 
 /// Returns whether the package lists contain an installation candidate.
-fn is_listed(package: &str) -> bool {
+fn has_candidate(package: &str) -> bool {
     let text = process::capture(Command::new("apt-cache").args(["policy", package]));
     text.is_ok_and(|text| text.contains("Candidate:") && !text.contains("Candidate: (none)"))
 }

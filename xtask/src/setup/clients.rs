@@ -93,11 +93,11 @@ fn unpack(client: &str, source: Source, dir: &Path) -> Result<()> {
             package.join("bin")
         }
         Source::Debian(names) => {
-            apt::unpack(names, &package)?;
+            apt::download_and_extract(names, &package)?;
             package.join("usr/bin")
         }
         Source::Plugins(release, names) => {
-            apt::unpack_from_release(release, names, &package)?;
+            apt::download_and_extract_from_release(release, names, &package)?;
             let plugins = package.join("usr/libexec/docker/cli-plugins");
             fs::rename(plugins, dir.join("cli-plugins")).context("failed to move plugins")?;
             return fs::remove_dir_all(&package).context("failed to remove extracted packages");

@@ -36,7 +36,7 @@ fn unpack_current(directory: &Path) -> Result<PathBuf> {
     }
     fs::create_dir_all(&partial)
         .with_context(|| format!("failed to create {}", partial.display()))?;
-    apt::unpack(&[package], &partial)?;
+    apt::download_and_extract(&[package], &partial)?;
     fs::rename(&partial, &unpacked)
         .with_context(|| format!("failed to create {}", unpacked.display()))?;
     Ok(unpacked)

@@ -165,7 +165,7 @@ fn diff<'a, T: Clone + PartialEq>(
 mod tests {
     use super::*;
     use swarm_api::{NetworkAssignment, PeerAssignment, Task};
-    use swarm_disk::PowerCutRecorder;
+    use swarm_disk::PowerLossRecorder;
 
     fn network(name: &str) -> Arc<NetworkAssignment> {
         let (id, name) = ("n1".to_owned(), name.to_owned());
@@ -227,11 +227,11 @@ mod tests {
         let path = dir.path().join("networks");
         let (shop, depot) = (with_network("shop"), with_network("depot"));
         AssignmentCache::new(&path).write(&shop);
-        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
         // A restarted daemon rewrites the whole file.
         AssignmentCache::new(&path).write(&depot);
         let read = |copy: PathBuf| AssignmentCache::new(&copy.join("networks")).read().unwrap();
-        let cached: Vec<_> = cuts.finish().unwrap().into_iter().map(read).collect();
+        let cached: Vec<_> = recorder.finish().unwrap().into_iter().map(read).collect();
         let is_new: Vec<bool> = cached.iter().map(|set| set.networks == depot.networks).collect();
         assert_eq!(is_new, [false, false, false, true]);
         assert!(cached[..3].iter().all(|set| set.networks == shop.networks));

@@ -80,7 +80,7 @@ impl LocalAddresses {
         // The first address is reserved for the gateway.
         let free = self.subnet.hosts().skip(1).find(|address| !used.contains(address))?;
         let path = self.path(task_id);
-        swarm_disk::with_reserve(&path, || fs::write(&path, free.to_string())).ok()?;
+        swarm_disk::with_reserved_space(&path, || fs::write(&path, free.to_string())).ok()?;
         Some(free)
     }
 

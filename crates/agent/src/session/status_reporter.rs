@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{CALL_TIMEOUT, timeout_error};
-use crate::tasks::report::StatusQueue;
+use crate::tasks::status_queue::StatusQueue;
 
 /// Delay before resending statuses that the managers could not store.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -232,7 +232,7 @@ impl Drop for Writer {
 #[cfg(test)]
 mod tests {
     use swarm_api::TaskState;
-    use swarm_disk::PowerCutRecorder;
+    use swarm_disk::PowerLossRecorder;
 
     use super::*;
 
@@ -284,7 +284,7 @@ mod tests {
         let store = TaskStore::open(dir.path()).unwrap();
         store.record(&task_with_id("t1"), &TaskStatus::default());
         assert_eq!(ids(&store), ["t1"]);
-        let cuts = PowerCutRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
         for id in ["t1", "t2"] {
             store.record(
                 &task_with_id(id),
@@ -292,7 +292,7 @@ mod tests {
             );
         }
         assert_eq!(ids(&store).len(), 2);
-        let copies = cuts.finish().unwrap();
+        let copies = recorder.finish().unwrap();
         assert!(copies.len() >= 8, "{copies:?}");
         for copy in copies {
             let loaded = ids(&TaskStore::open(&copy).unwrap());

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
-use crate::tasks::report::StatusQueue;
+use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::step::{Step, failure_state, next};
 
 /// Delay before retrying a step after a transient failure.

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assignment::Assignments;
 use crate::tasks::controller::Executor;
-use crate::tasks::report::StatusQueue;
+use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
 use crate::tasks::task::{TaskActor, TaskCommand};
 

@@ -18,8 +18,10 @@ pub fn random() -> String {
 
 fn from_id(id: &str) -> String {
     // The trailing characters of an ID have the most entropy.
-    let digits: Vec<usize> = id.bytes().rev().map(usize::from).collect();
-    let pick = |i: usize| digits.get(i).copied().unwrap_or(0) + 7 * digits.get(i + 1).unwrap_or(&0);
+    let reversed_bytes: Vec<usize> = id.bytes().rev().map(usize::from).collect();
+    let pick = |i: usize| {
+        reversed_bytes.get(i).copied().unwrap_or(0) + 7 * reversed_bytes.get(i + 1).unwrap_or(&0)
+    };
     let suffix = id.get(id.len().saturating_sub(SUFFIX_LEN)..).unwrap_or(id);
     format!(
         "{}_{}_{suffix}",

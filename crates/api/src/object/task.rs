@@ -21,7 +21,7 @@ impl Task {
     }
 
     /// Returns whether the task is assigned to a node and has not been reported as terminated.
-    pub fn is_on_node(&self) -> bool {
+    pub fn occupies_node(&self) -> bool {
         (TaskState::Assigned..=TaskState::Running).contains(&self.state())
     }
 

@@ -33,7 +33,7 @@ impl<'a> Converter<'a> {
 
     /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other attachments.
     fn node_network(&mut self, service: &View<'a>, no_networks: bool) -> Option<String> {
-        let mode = self.report.field(service, "network_mode", View::text)?;
+        let mode = self.report.field(service, "network_mode", View::string)?;
         let reason = match mode.as_str() {
             "host" | "none" if no_networks => return Some(mode),
             "host" | "none" => "networks takes precedence",

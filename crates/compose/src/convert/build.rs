@@ -14,7 +14,7 @@ impl<'a> Converter<'a> {
         self.report.record(build.entries())?;
         self.report.record(self.context.check_access().map_err(|error| build.error(error)))?;
         let (load_context, report) = (self.context, &mut *self.report);
-        let mut text = |key| report.field(&build, key, View::text);
+        let mut text = |key| report.field(&build, key, View::string);
         let context = load_context.resolve_path(text("context").as_deref().unwrap_or("."));
         let dockerfile = context.join(text("dockerfile").as_deref().unwrap_or(DOCKERFILE));
         let dockerfile_inline = text("dockerfile_inline");
@@ -26,8 +26,8 @@ impl<'a> Converter<'a> {
         let (platforms, extra_hosts) = (strings("platforms"), strings("extra_hosts"));
         let (cache_from, tags) = (strings("cache_from"), strings("tags"));
         let entitlements = strings("entitlements");
-        let labels = report.field(&build, "labels", View::pairs).unwrap_or_default();
-        let mut args = report.field(&build, "args", View::pairs).unwrap_or_default();
+        let labels = report.field(&build, "labels", View::string_map).unwrap_or_default();
+        let mut args = report.field(&build, "args", View::string_map).unwrap_or_default();
         for (entry, _) in report.map(&build, "args") {
             // An argument without a value is read from the environment.
             if entry.node.is_null() {

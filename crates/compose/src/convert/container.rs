@@ -52,7 +52,7 @@ impl<'a> Converter<'a> {
     fn apply_process_settings(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let report = &mut *self.report;
         container.dir = report.field(service, "working_dir", parse_working_dir).unwrap_or_default();
-        let mut text = |key| report.field(service, key, View::text).unwrap_or_default();
+        let mut text = |key| report.field(service, key, View::string).unwrap_or_default();
         container.user = text("user");
         container.stop_signal = text("stop_signal");
         let mut flag = |key| report.field(service, key, View::boolean);
@@ -76,7 +76,7 @@ impl<'a> Converter<'a> {
                 .record(service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))));
         }
         container.groups = report.field(service, "group_add", View::strings).unwrap_or_default();
-        container.sysctls = report.field(service, "sysctls", View::pairs).unwrap_or_default();
+        container.sysctls = report.field(service, "sysctls", View::string_map).unwrap_or_default();
         container.stop_grace_period = report.field(service, "stop_grace_period", View::duration);
         let oom_score = |view: &View<'_>| view.number_in(limits::OOM_SCORE);
         container.oom_score_adj =
@@ -111,7 +111,7 @@ impl<'a> Converter<'a> {
     /// Returns whether the container shares the host namespace selected by `key`. Sharing with another container is
     /// unsupported because it may run on a different node.
     fn uses_host_namespace(&mut self, service: &View<'a>, key: &str) -> bool {
-        let Some(mode) = self.report.field(service, key, View::text) else { return false };
+        let Some(mode) = self.report.field(service, key, View::string) else { return false };
         if !matches!(mode.as_str(), "host" | "private" | "shareable") {
             let message = format!("{mode} is ignored: only host is supported in a cluster");
             self.report.warn(&service.node.position, &format!("{}.{key}", service.path), message);
@@ -170,7 +170,7 @@ fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
         (apparmor, "apparmor=unconfined"),
         (container.userns() == Userns::Host, "userns_mode: host"),
     ];
-    let names = settings.into_iter().filter_map(|(enabled, names)| enabled.then_some(names));
+    let names = settings.into_iter().filter_map(|(enabled, name)| enabled.then_some(name));
     names.chain(host_access).collect()
 }
 
@@ -197,11 +197,11 @@ fn normalize_capability(name: &str) -> String {
 
 fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
     view.parse_with(ImageRef::parse)?;
-    view.text()
+    view.string()
 }
 
 fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {
-    let path = view.text()?;
+    let path = view.string()?;
     if path.is_empty() || path.starts_with('/') {
         Ok(path)
     } else {
@@ -211,7 +211,7 @@ fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {
 
 fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
     view.parse_with(template::check)?;
-    view.text()
+    view.string()
 }
 
 /// Parses an entrypoint. An empty list is encoded as a single empty string, which clears the image's entrypoint.

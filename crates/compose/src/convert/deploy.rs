@@ -205,12 +205,12 @@ pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnosti
 
 fn parse_constraint(view: &View<'_>) -> Result<String, Diagnostic> {
     view.parse_with(Constraint::parse_satisfiable)?;
-    view.text()
+    view.string()
 }
 
 fn parse_preference(view: &View<'_>) -> Result<PlacementPreference, Diagnostic> {
     let spread = view.get("spread").ok_or_else(|| view.error("spread is required"))?;
-    Ok(PlacementPreference { spread: spread.text()? })
+    Ok(PlacementPreference { spread: spread.string()? })
 }
 
 fn parse_platform(view: &View<'_>) -> Result<Platform, Diagnostic> {

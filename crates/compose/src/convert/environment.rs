@@ -23,7 +23,7 @@ impl<'a> Converter<'a> {
             let value = if entry.node.is_null() {
                 self.context.env.get(&entry.key).cloned()
             } else {
-                self.report.record(view.text())
+                self.report.record(view.string())
             };
             match &value {
                 Some(value) => {
@@ -103,7 +103,7 @@ impl<'a> Converter<'a> {
             let entries = self.report.record(entries).unwrap_or_default();
             labels.extend(entries);
         }
-        labels.extend(self.report.field(service, "labels", View::pairs).unwrap_or_default());
+        labels.extend(self.report.field(service, "labels", View::string_map).unwrap_or_default());
         labels
     }
 }

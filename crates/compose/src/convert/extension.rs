@@ -53,7 +53,7 @@ impl<'a> Converter<'a> {
     fn schedule(&mut self, deploy: &View<'a>) -> Option<Schedule> {
         let view = deploy.get("x-schedule")?;
         if matches!(view.node.value, Value::Scalar(_)) {
-            let cron = self.report.record(view.text())?;
+            let cron = self.report.record(view.string())?;
             return Some(Schedule { cron, ..Schedule::default() });
         }
         self.report.record(view.entries())?;
@@ -64,11 +64,11 @@ impl<'a> Converter<'a> {
         ];
         let report = &mut *self.report;
         let cron = view.get("cron").ok_or_else(|| view.error("cron is required"));
-        let cron = report.record(cron.and_then(|cron| cron.text()))?;
+        let cron = report.record(cron.and_then(|cron| cron.string()))?;
         let concurrency = report.field(&view, "concurrency", |v| v.choice(&policies));
         Some(Schedule {
             cron,
-            timezone: report.field(&view, "timezone", View::text).unwrap_or_default(),
+            timezone: report.field(&view, "timezone", View::string).unwrap_or_default(),
             concurrency: concurrency.unwrap_or(Concurrency::Forbid).into(),
             history_limit: report.field(&view, "history", View::number).unwrap_or_default(),
         })

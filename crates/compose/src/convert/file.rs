@@ -188,17 +188,17 @@ impl<'a> Converter<'a> {
             let hint = format!("declare it in the top-level {} section", kind.section);
             source.error(format!("undefined {singular} \"{key}\": {hint}"))
         })?;
-        let explicit_name = object.get("name").map(|name| name.text()).transpose()?;
+        let explicit_name = object.get("name").map(|name| name.string()).transpose()?;
         let external = object.get("external").map(|e| e.boolean()).transpose()?.unwrap_or(false);
         let name = if external {
             explicit_name.unwrap_or_else(|| key.to_owned())
         } else {
             super::scoped_name(self.stack, key, explicit_name.as_deref())
         };
-        let target = self.report.field(item, "target", View::text);
+        let target = self.report.field(item, "target", View::string);
         let mode = self.report.field(item, "mode", mode::parse);
         let mut owner =
-            |key| self.report.field(item, key, View::text).unwrap_or_else(|| "0".into());
+            |key| self.report.field(item, key, View::string).unwrap_or_else(|| "0".into());
         let file = FileTarget {
             name: target.unwrap_or_else(|| key.to_owned()),
             uid: owner("uid"),

@@ -65,7 +65,7 @@ impl<'a> Converter<'a> {
 
     fn mount(&mut self, item: &View<'a>) -> Result<Mount, Diagnostic> {
         item.entries()?;
-        let source = item.get("source").map(|view| view.text()).transpose()?.unwrap_or_default();
+        let source = item.get("source").map(|view| view.string()).transpose()?.unwrap_or_default();
         let target = item.get("target").ok_or_else(|| item.error("target is required"))?;
         let fields = mount_fields(item, !source.is_empty())?;
         let mut mount = parse_csv(&fields.join(",")).map_err(|error| item.error(error))?;
@@ -82,7 +82,7 @@ impl<'a> Converter<'a> {
             Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
         }
         if let Some(labels) = labels {
-            mount.volume_labels.extend(labels.pairs()?);
+            mount.volume_labels.extend(labels.string_map()?);
         }
         Ok(mount)
     }
@@ -119,8 +119,8 @@ impl<'a> Converter<'a> {
         };
         let volume = self.top_level("volumes", key).ok_or_else(undefined)?;
         // Errors in the volume definition are reported by `check_volumes`.
-        let text = |key: &str| volume.get(key).and_then(|view| view.text().ok());
-        let pairs = |key: &str| volume.get(key).and_then(|view| view.pairs().ok());
+        let text = |key: &str| volume.get(key).and_then(|view| view.string().ok());
+        let string_map = |key: &str| volume.get(key).and_then(|view| view.string_map().ok());
         let external = volume.get("external").is_some_and(|view| view.boolean() == Ok(true));
         if external {
             mount.source = text("name").unwrap_or_else(|| key.to_owned());
@@ -128,8 +128,8 @@ impl<'a> Converter<'a> {
         }
         mount.source = super::scoped_name(self.stack, key, text("name").as_deref());
         mount.volume_driver = text("driver").unwrap_or_default();
-        mount.volume_driver_opts = pairs("driver_opts").unwrap_or_default();
-        mount.volume_labels = pairs("labels").unwrap_or_default();
+        mount.volume_driver_opts = string_map("driver_opts").unwrap_or_default();
+        mount.volume_labels = string_map("labels").unwrap_or_default();
         mount.volume_labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         Ok(())
     }

@@ -38,7 +38,7 @@ impl<'a> Converter<'a> {
             return (key == DEFAULT_NETWORK).then(|| super::scoped_name(self.stack, key, None));
         };
         // Errors in the network definition are reported by `networks`.
-        let explicit_name = view.get("name").and_then(|name| name.text().ok());
+        let explicit_name = view.get("name").and_then(|name| name.string().ok());
         if self.is_external(key) {
             Some(explicit_name.unwrap_or_else(|| key.to_owned()))
         } else {
@@ -102,14 +102,14 @@ impl<'a> Converter<'a> {
         let mut configs = Vec::new();
         for item in self.report.list(&view, "config") {
             self.report.record(item.entries());
-            let mut text = |key| self.report.field(&item, key, View::text).unwrap_or_default();
+            let mut text = |key| self.report.field(&item, key, View::string).unwrap_or_default();
             configs.push(IpamConfig {
                 subnet: text("subnet"),
                 ip_range: text("ip_range"),
                 gateway: text("gateway"),
                 reserved: self
                     .report
-                    .field(&item, "aux_addresses", View::pairs)
+                    .field(&item, "aux_addresses", View::string_map)
                     .unwrap_or_default(),
             });
         }
@@ -162,7 +162,7 @@ fn check_network_driver(view: &View<'_>) -> Result<(), Diagnostic> {
 
 /// Parses the driver options. `encrypted` accepts any boolean spelling.
 fn driver_options(view: &View<'_>) -> Result<BTreeMap<String, String>, Diagnostic> {
-    let mut options = view.pairs()?;
+    let mut options = view.string_map()?;
     if let (Some(raw_value), Some(value)) = (view.get("encrypted"), options.get_mut("encrypted"))
         && !value.is_empty()
     {
@@ -172,7 +172,7 @@ fn driver_options(view: &View<'_>) -> Result<BTreeMap<String, String>, Diagnosti
 }
 
 fn check_volume_options(view: &View<'_>) -> Result<(), Diagnostic> {
-    let options = view.pairs()?;
+    let options = view.string_map()?;
     for value in options.values() {
         template::check(value).map_err(|error| view.error(error))?;
     }

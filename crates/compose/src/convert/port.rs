@@ -94,7 +94,7 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
         return Err(item.error("target is required"));
     }
     let mut port = port::parse_long(&fields.join(",")).map_err(|error| item.error(error))?;
-    port.name = item.get("name").map(|name| name.text()).transpose()?.unwrap_or_default();
+    port.name = item.get("name").map(|name| name.string()).transpose()?.unwrap_or_default();
     let range = item.get("published").filter(|view| view.str().is_ok_and(|s| s.contains('-')));
     let Some(range) = range else { return Ok(vec![port]) };
     let numbers = range.parse_with(port::parse_published)?;

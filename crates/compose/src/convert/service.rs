@@ -49,7 +49,7 @@ impl<'a> Converter<'a> {
             // Use the same default image name as `docker compose build`.
             container.image = format!("{}-{}", self.stack, entry.key).to_lowercase();
         }
-        let mut labels = self.report.field(&deploy, "labels", View::pairs).unwrap_or_default();
+        let mut labels = self.report.field(&deploy, "labels", View::string_map).unwrap_or_default();
         let image = task.container.as_ref().map(|c| c.image.clone()).unwrap_or_default();
         labels.insert(IMAGE_LABEL.to_owned(), image);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
@@ -88,7 +88,7 @@ impl<'a> Converter<'a> {
         let mode = self.endpoint_mode(deploy);
         let mut ports = self.ports(view);
         let network_mode = view.get("network_mode").filter(|_| view.get("networks").is_none());
-        if network_mode.is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "host"))
+        if network_mode.is_some_and(|mode| mode.string().is_ok_and(|mode| mode == "host"))
             && !ports.is_empty()
         {
             let message = "published ports are discarded when using host network mode";
@@ -108,8 +108,8 @@ impl<'a> Converter<'a> {
         let view = service.get("logging")?;
         self.report.record(view.entries())?;
         let driver = LogDriver {
-            name: self.report.field(&view, "driver", View::text).unwrap_or_default(),
-            options: self.report.field(&view, "options", View::pairs).unwrap_or_default(),
+            name: self.report.field(&view, "driver", View::string).unwrap_or_default(),
+            options: self.report.field(&view, "options", View::string_map).unwrap_or_default(),
         };
         if let Err(error) = log_driver::check(&driver) {
             self.report.errors.push(view.error(error));

@@ -24,17 +24,17 @@ pub struct CreateFlags {
     /// Role of the client
     #[arg(long, value_enum)]
     role: Role,
-    /// Restrict an operator to a stack (repeatable, default: all stacks)
+    /// Restrict an operator to a stack (repeatable; default: all stacks)
     #[arg(long, value_name = "STACK")]
     stack: Vec<String>,
-    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*, repeatable)
+    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*; repeatable)
     #[arg(long, value_name = "PATTERN")]
     image: Vec<String>,
     /// Validity period of the certificate (e.g., 30d, 12h)
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
     expires: Duration,
-    /// Cluster endpoint for the client (format: tcp://HOST[:PORT], repeatable, default: the manager addresses)
-    #[arg(long, value_name = "HOST")]
+    /// Cluster endpoint for the client (format: tcp://HOST[:PORT]; repeatable; default: the manager addresses)
+    #[arg(long, value_name = "URL")]
     endpoint: Vec<Endpoint>,
     /// Write ca.pem, cert.pem and key.pem to a new directory instead of an archive for 'context import'
     #[arg(short, long, value_name = "DIR")]

@@ -23,7 +23,7 @@ pub const GROUPS: [(&str, &str); 8] = [
     ("Development Commands", "lab"),
 ];
 
-const FOOTER: &str = "Run 'swarmctl COMMAND --help' for more information on a command.";
+const FOOTER: &str = "See 'swarmctl COMMAND --help' to list a command's options.";
 
 /// Adds the grouped command list and the examples to the root command.
 pub fn customize(root: Command) -> Command {

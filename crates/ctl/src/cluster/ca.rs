@@ -26,18 +26,18 @@ pub struct CaFlags {
     /// Rotate the root CA; nodes renew their certificates without downtime
     #[arg(long)]
     rotate: bool,
-    /// Path to the PEM-formatted certificate of the new root CA (default: generate a new CA)
+    /// PEM file with the new root CA certificate (default: generate a new CA)
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<String>,
-    /// Path to the PEM-formatted key of the new root CA
+    /// PEM file with the new root CA key
     #[arg(long, value_name = "FILE")]
     ca_key: Option<String>,
-    /// Validity period for new node certificates
+    /// Lifetime of new node certificates
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     cert_expiry: Option<Duration>,
     #[arg(long, hide = true)]
     external_ca: Vec<String>,
-    /// Exit immediately instead of waiting for the root rotation to converge
+    /// Return without waiting for the rotation to complete
     #[arg(short, long)]
     detach: bool,
     /// Suppress progress output

@@ -140,7 +140,13 @@ fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) ->
 
 fn to_json(report: &DiagnoseResponse) -> Value {
     let findings = |findings: &[Finding]| -> Vec<Value> {
-        let entry = |f: &Finding| json!({"Subject": f.subject, "Problem": f.problem, "Remediation": f.remedy});
+        let entry = |f: &Finding| {
+            json!({
+                "Subject": f.subject,
+                "Problem": f.problem,
+                "Remediation": f.remedy,
+            })
+        };
         findings.iter().map(entry).collect()
     };
     let node = |node: &NodeDiagnosis| {

@@ -26,7 +26,7 @@ const COLUMNS: &[Column] = &[
 pub struct ExplainFlags {
     #[command(flatten)]
     table: TableFlags,
-    /// Name or ID of a service or task
+    /// Service or task (name or ID)
     #[arg(value_name = "TASK|SERVICE")]
     reference: String,
 }

@@ -18,23 +18,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Options for `init`.
 #[derive(Args, Debug)]
 pub struct InitFlags {
-    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
+    /// Address to listen on (format: IP[:PORT]; default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     listen_addr: String,
-    /// Advertised address (format: IP|INTERFACE[:PORT])
+    /// Address that other nodes connect to (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     advertise_addr: String,
-    /// Address or interface to use for data path traffic (format: IP|INTERFACE)
+    /// Address for overlay network traffic (format: IP|INTERFACE)
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     data_path_addr: String,
-    /// UDP port to use for data path traffic (0 selects 4789)
-    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    /// UDP port for overlay network traffic (default: 4789)
+    #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     data_path_port: u32,
-    /// Default address pool in CIDR format (repeatable)
+    /// CIDR range from which network subnets are allocated (repeatable)
     #[arg(long, value_name = "CIDR")]
     default_addr_pool: Vec<String>,
-    /// Default address pool subnet mask length (0 selects 20)
-    #[arg(long, value_name = "BITS", default_value_t = 0)]
+    /// Prefix length of subnets allocated from the pool (default: 20)
+    #[arg(long, value_name = "BITS", default_value_t = 0, hide_default_value = true)]
     default_addr_pool_mask_length: u32,
     /// Availability of the node
     #[arg(long, value_enum, default_value = "active")]

@@ -23,7 +23,7 @@ const TOKEN_ENV: &str = "SWARM_JOIN_TOKEN";
 /// Options for `join`.
 #[derive(Args)]
 pub struct JoinFlags {
-    /// Token for entry into the cluster (see 'swarmctl join-token')
+    /// Worker or manager join token (see 'swarmctl join-token')
     #[arg(
         long,
         env = TOKEN_ENV,
@@ -34,19 +34,22 @@ pub struct JoinFlags {
     /// Read the token from a file ('-' for STDIN), keeping it out of process lists and shell history
     #[arg(long, value_name = "PATH|-")]
     token_file: Option<String>,
-    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
+    /// Address to listen on (format: IP[:PORT]; default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     listen_addr: String,
-    /// Advertised address (format: IP|INTERFACE[:PORT])
+    /// Address that other nodes connect to (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     advertise_addr: String,
-    /// Address or interface to use for data path traffic (format: IP|INTERFACE)
+    /// Address for overlay network traffic (format: IP|INTERFACE)
     #[arg(long, value_name = "ADDR", default_value = "")]
+    #[arg(hide_default_value = true)]
     data_path_addr: String,
     /// Availability of the node
     #[arg(long, value_enum, default_value = "active")]
     availability: Availability,
-    /// Address of one or more managers
+    /// Addresses of one or more managers
     #[arg(value_name = "HOST:PORT", required = true)]
     managers: Vec<String>,
 }

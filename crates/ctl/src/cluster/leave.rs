@@ -10,7 +10,7 @@ use crate::output;
 /// Options for `leave`.
 #[derive(Args, Debug)]
 pub struct LeaveFlags {
-    /// Force this node to leave, even if the cluster loses quorum or its state
+    /// Leave even if the cluster loses quorum or its state
     #[arg(short, long)]
     force: bool,
 }

@@ -19,13 +19,13 @@ pub struct RecoverFlags {
     /// Snapshot file, or state directory of a stopped manager
     #[arg(long, value_name = "FILE|STATE_DIR")]
     from: PathBuf,
-    /// Advertised address (format: IP|INTERFACE[:PORT])
+    /// Address that other nodes connect to (format: IP|INTERFACE[:PORT])
     #[arg(long, value_name = "ADDR")]
     advertise_addr: String,
-    /// Listen address (format: IP[:PORT], default: 0.0.0.0:2377)
+    /// Address to listen on (format: IP[:PORT]; default: 0.0.0.0:2377)
     #[arg(long, value_name = "ADDR")]
     listen_addr: Option<String>,
-    /// Address to use for data path traffic (default: the advertised address)
+    /// Address for overlay network traffic (default: the advertised address)
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
     /// State directory of the local daemon, which must be stopped
@@ -40,7 +40,7 @@ pub struct RecoverFlags {
     /// Show the recoverable state and known data loss without recovering
     #[arg(long)]
     dry_run: bool,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }

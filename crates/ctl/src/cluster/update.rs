@@ -36,13 +36,13 @@ enum Strategy {
 /// Cluster configuration options.
 #[derive(Args, Debug, Default)]
 pub struct SpecFlags {
-    /// Task history retention limit per slot, including the current task (default: 5)
+    /// Number of tasks to retain per replica, including the current task (default: 5)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Dispatcher heartbeat period (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Validity period for node certificates (default: 2160h)
+    /// Lifetime of node certificates (default: 2160h)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     cert_expiry: Option<Duration>,
     /// Target number of reachable managers; failed managers are replaced by nodes labeled swarm.spare-manager=true (0 to
@@ -54,7 +54,7 @@ pub struct SpecFlags {
     spare_after: Option<Duration>,
     /// Placement strategy for tasks that reserve CPU or memory: "spread" selects the node with the fewest tasks,
     /// "binpack" the fullest node with enough capacity (default: spread)
-    #[arg(long, value_enum, value_name = "spread|binpack")]
+    #[arg(long, value_enum, value_name = "STRATEGY")]
     placement_strategy: Option<Strategy>,
     /// Allow pending tasks to preempt tasks of services with a lower --priority (default: false)
     #[arg(
@@ -90,10 +90,10 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     allow_privileged: Option<bool>,
-    /// Number of log entries between Raft snapshots (default: 10000)
+    /// Raft snapshot interval, in log entries (default: 10000)
     #[arg(long, value_name = "N")]
     snapshot_interval: Option<u64>,
-    /// Require the unlock key to start a stopped manager
+    /// Keep restarted managers locked until the unlock key is entered
     #[arg(
         long,
         num_args = 0..=1,

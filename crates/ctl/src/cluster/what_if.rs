@@ -11,7 +11,7 @@ use crate::dry_run::{self, Change};
 pub enum WhatIfCommand {
     /// Show where a failed node's tasks would move and which could not be placed
     NodeDown {
-        /// Name or ID of the node
+        /// Node name or ID
         #[arg(value_name = "NODE")]
         node: String,
     },

@@ -99,7 +99,9 @@ fn value_kinds(value: &str) -> &'static [Kind] {
         "NODE" => &[Kind::Node],
         "SECRET" => &[Kind::Secret],
         "SERVICE" | "SERVICE=N" | "SERVICE=REPLICAS" => &[Kind::Service],
-        "SERVICE|CONTAINER" => &[Kind::Service, Kind::Container, Kind::Task],
+        "SERVICE|CONTAINER" | "CONTAINER|TASK|SERVICE" => {
+            &[Kind::Service, Kind::Container, Kind::Task]
+        }
         "SERVICE|TASK" | "TASK|SERVICE" => &[Kind::Service, Kind::Task],
         "STACK" => &[Kind::Stack],
         "TASK" => &[Kind::Task],

@@ -22,7 +22,7 @@ pub struct CreateFlags {
     /// Config name
     #[arg(value_name = "CONFIG")]
     name: String,
-    /// File to read the data from ('-' for STDIN)
+    /// File to read the config from, or "-" for STDIN
     #[arg(value_name = "FILE|-")]
     file: Option<String>,
 }

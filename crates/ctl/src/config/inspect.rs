@@ -13,7 +13,7 @@ use swarm_docker_types::time::rfc3339;
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PrettyFlags,
+    pretty: PrettyFlags,
     /// Configs to inspect
     #[arg(value_name = "CONFIG", required = true)]
     configs: Vec<String>,
@@ -29,7 +29,7 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&configs, errors, swarm_docker_types::config::config, pretty)
+        self.pretty.print(&configs, errors, swarm_docker_types::config::config, pretty)
     }
 }
 

@@ -23,7 +23,7 @@ const FILTERS: FilterKeys = FilterKeys(&[("id", &[]), ("label", &[]), ("name", &
 /// Options for `config ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Filter output based on conditions provided (repeatable)
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

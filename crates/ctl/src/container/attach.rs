@@ -17,13 +17,13 @@ use crate::error::SilentExit;
 /// Options for `attach`.
 #[derive(Args, Debug)]
 pub struct AttachFlags {
-    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
-    #[arg(long, value_name = "KEYS", default_value = "")]
+    /// Custom key sequence to detach (e.g., ctrl-p,ctrl-q)
+    #[arg(long, value_name = "KEYS", default_value = "", hide_default_value = true)]
     detach_keys: String,
     /// Do not attach STDIN
     #[arg(long)]
     no_stdin: bool,
-    /// Proxy all received signals to the process
+    /// Forward signals to the container's main process
     #[arg(long, default_value = "true", value_name = "true|false",
           action = clap::ArgAction::Set)]
     sig_proxy: bool,
@@ -51,12 +51,12 @@ impl AttachFlags {
     }
 }
 
-/// Client session attached to a container.
+/// Client side of an attach session.
 pub struct AttachSession {
     /// Unparsed detach key sequence.
     pub detach_keys: String,
     pub attach_stdin: bool,
-    /// Signals to forward to the container.
+    /// Received signals to forward.
     pub signals: Option<Signals>,
     /// Pending wait request that yields the exit code.
     pub exit_waiter: ExitWaiter,

@@ -14,11 +14,13 @@ use crate::output;
 pub struct CommitFlags {
     /// Author of the image
     #[arg(short, long, default_value = "")]
+    #[arg(hide_default_value = true)]
     author: String,
     /// Commit message
     #[arg(short, long, default_value = "")]
+    #[arg(hide_default_value = true)]
     message: String,
-    /// Apply a Dockerfile instruction to the created image (e.g., 'CMD ["sh"]', repeatable)
+    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["sh"]'; repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Do not pause the container during the commit
@@ -30,7 +32,7 @@ pub struct CommitFlags {
     #[arg(value_name = "CONTAINER")]
     container: String,
     /// Name of the new image
-    #[arg(value_name = "NAME[:TAG]", default_value = "")]
+    #[arg(value_name = "NAME[:TAG]", default_value = "", hide_default_value = true)]
     image: String,
 }
 

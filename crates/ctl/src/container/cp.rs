@@ -42,7 +42,7 @@ const MAX_SYMLINKS: usize = 40;
 /// Options for `cp`.
 #[derive(Args, Debug)]
 pub struct CpFlags {
-    /// Archive mode (copy all uid/gid information)
+    /// Preserve file ownership (UID and GID)
     #[arg(short, long)]
     archive: bool,
     /// Always follow symlinks in the source path
@@ -52,10 +52,10 @@ pub struct CpFlags {
     quiet: bool,
     #[command(flatten)]
     node: NodeFlag,
-    /// Source: CONTAINER:PATH, a local path, or '-' to read a tar archive from STDIN
+    /// Source: CONTAINER:PATH, a local path, or '-' for STDIN (tar format)
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// Destination: CONTAINER:PATH, a local path, or '-' to write a tar archive to STDOUT
+    /// Destination: CONTAINER:PATH, a local path, or '-' for STDOUT (tar format)
     #[arg(value_name = "DEST")]
     dest: String,
 }

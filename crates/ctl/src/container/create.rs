@@ -33,22 +33,22 @@ enum PullPolicy {
 pub struct CreateFlags {
     #[command(flatten)]
     pub node: NodeFlag,
-    /// Assign a name to the container (generated if empty)
-    #[arg(long, default_value = "")]
+    /// Container name (default: randomly generated)
+    #[arg(long, default_value = "", hide_default_value = true)]
     name: String,
-    /// Pull policy for the image
-    #[arg(long, value_enum, default_value = "missing")]
+    /// When to pull the image
+    #[arg(long, value_enum, default_value = "missing", value_name = "POLICY")]
     pull: PullPolicy,
     /// Suppress the pull output
     #[arg(short, long)]
     quiet: bool,
     /// Platform of the image (e.g., linux/arm64)
-    #[arg(long, default_value = "", value_name = "OS/ARCH")]
+    #[arg(long, default_value = "", value_name = "PLATFORM", hide_default_value = true)]
     platform: String,
-    /// Automatically remove the container and its anonymous volumes when it exits
+    /// Remove the container on exit, including its anonymous volumes
     #[arg(long)]
     rm: bool,
-    /// Restart policy to apply when the container exits ("no", "on-failure[:N]", "always", "unless-stopped")
+    /// Restart policy ("no", "on-failure[:N]", "always", "unless-stopped")
     #[arg(long, default_value = "no", value_name = "POLICY")]
     restart: String,
     #[command(flatten)]

@@ -19,16 +19,16 @@ pub struct ExecFlags {
     /// Detached mode: run the command in the background
     #[arg(short, long, conflicts_with = "interactive")]
     detach: bool,
-    /// Override the key sequence for detaching (e.g., ctrl-p,ctrl-q)
-    #[arg(long, value_name = "KEYS", default_value = "")]
+    /// Custom key sequence to detach (e.g., ctrl-p,ctrl-q)
+    #[arg(long, value_name = "KEYS", default_value = "", hide_default_value = true)]
     detach_keys: String,
     /// Set environment variables (KEY alone uses the local value)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Read in a file of environment variables
+    /// Load environment variables from a file
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Keep STDIN open and forward it to the command
+    /// Forward STDIN to the command
     #[arg(short, long)]
     interactive: bool,
     /// Grant all capabilities to the command
@@ -37,11 +37,11 @@ pub struct ExecFlags {
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
     tty: bool,
-    /// Username or UID (format: NAME|UID[:GROUP|GID])
-    #[arg(short, long, value_name = "USER", default_value = "")]
+    /// User to run as (format: NAME|UID[:GROUP|GID])
+    #[arg(short, long, value_name = "USER", default_value = "", hide_default_value = true)]
     user: String,
-    /// Working directory inside the container
-    #[arg(short, long, value_name = "DIR", default_value = "")]
+    /// Working directory of the process
+    #[arg(short, long, value_name = "DIR", default_value = "", hide_default_value = true)]
     workdir: String,
     #[command(flatten)]
     node: NodeFlag,

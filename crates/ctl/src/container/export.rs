@@ -13,7 +13,7 @@ use crate::engine::archive;
 /// Options for `export`.
 #[derive(Args, Debug)]
 pub struct ExportFlags {
-    /// Write to a file instead of STDOUT
+    /// Output file (default: STDOUT)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]

@@ -53,10 +53,10 @@ impl ContainersFlags {
 /// Options for `stop` and `restart`.
 #[derive(Args, Debug)]
 pub struct StopFlags {
-    /// Signal to send to the container
-    #[arg(short, long, value_name = "SIGNAL", default_value = "")]
+    /// Signal name or number
+    #[arg(short, long, value_name = "SIGNAL", default_value = "", hide_default_value = true)]
     signal: String,
-    /// Seconds to wait before killing the container (-1 to wait indefinitely)
+    /// Seconds between the stop signal and SIGKILL (-1 to wait indefinitely)
     #[arg(
         short,
         long,
@@ -80,7 +80,7 @@ impl StopFlags {
 /// Options for `kill`.
 #[derive(Args, Debug)]
 pub struct KillFlags {
-    /// Signal to send to the container
+    /// Signal name or number
     #[arg(short, long, value_name = "SIGNAL", default_value = "KILL")]
     signal: String,
     #[command(flatten)]

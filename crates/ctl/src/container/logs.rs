@@ -18,8 +18,11 @@ use crate::service::LogsFlags;
 
 /// Options for `logs`.
 #[derive(Args, Debug)]
+#[command(mut_arg("reference", |arg| {
+    arg.value_name("CONTAINER|TASK|SERVICE").help("Container, task (e.g., web.1) or service")
+}))]
 pub struct ContainerLogsFlags {
-    /// Show logs before a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m); standalone containers only
+    /// Show logs until a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m); standalone containers only
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     #[command(flatten)]

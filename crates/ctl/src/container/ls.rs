@@ -59,13 +59,13 @@ const FILTERS: FilterKeys = FilterKeys(&[
 /// Options for `ps`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Show all containers (default shows just running)
+    /// Include containers that are not running
     #[arg(short, long)]
     all: bool,
-    /// Filter output based on conditions provided (repeatable)
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Show the N last created containers (includes all states)
+    /// Only show the N newest containers, in any state
     #[arg(
         short = 'n',
         long,
@@ -74,7 +74,7 @@ pub struct LsFlags {
         allow_negative_numbers = true
     )]
     last: i64,
-    /// Show the latest created container (includes all states)
+    /// Only show the newest container, in any state
     #[arg(short, long)]
     latest: bool,
     /// Do not truncate output

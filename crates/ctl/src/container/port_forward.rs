@@ -36,7 +36,7 @@ pub struct PortForwardFlags {
     address: IpAddr,
     #[command(flatten)]
     node: NodeFlag,
-    /// Service, task (e.g., web.1) or container
+    /// Container, task (e.g., web.1) or service
     #[arg(value_name = "SERVICE|CONTAINER")]
     target: String,
     /// Ports to forward (LOCAL defaults to REMOTE; 0 selects a free port)
@@ -121,14 +121,14 @@ impl Target {
     }
 }
 
-/// Forwards connections to the most recently resolved container.
+/// Connection forwarder that caches the container resolved from its target.
 struct Forwarder {
     target: Target,
     container: Mutex<Arc<ResolvedContainer>>,
 }
 
 impl Forwarder {
-    /// Accepts connections and forwards them to `port` of the container.
+    /// Accepts connections and forwards them to the container's `port`.
     async fn serve(&self, listener: &TcpListener, port: u16) {
         let mut connections = FuturesUnordered::new();
         loop {

@@ -17,10 +17,10 @@ const PRUNE_WARNING: &str = "This will remove all stopped containers on the node
 /// Options for `container prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Provide filter values (e.g., until=24h, repeatable)
+    /// Only remove objects that match a filter (e.g., until=24h; repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]

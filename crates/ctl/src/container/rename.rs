@@ -21,7 +21,7 @@ pub struct RenameFlags {
 }
 
 impl RenameFlags {
-    /// Renames the container.
+    /// Sends the rename request.
     pub async fn run(self, client: &Client) -> Result<()> {
         let container = self.node.find(client, &self.container).await?;
         let path = container.path("rename", &[("name", &self.name)]);

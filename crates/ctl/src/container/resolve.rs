@@ -23,7 +23,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// `--node` option of the container commands.
 #[derive(Args, Debug, Default, Clone)]
 pub struct NodeFlag {
-    /// Name or ID of the node (default: this node; existing containers are also searched for on all other nodes)
+    /// Node name or ID (default: the current node, or the container's node)
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
 }
@@ -37,7 +37,7 @@ pub struct ResolvedContainer {
 }
 
 impl ResolvedContainer {
-    /// Returns the API path for `action` on this container.
+    /// Returns this container's API path for `action`.
     pub fn path(&self, action: &str, parameters: &[(&str, &str)]) -> String {
         path(&["containers", &self.id, action], parameters)
     }
@@ -151,7 +151,7 @@ async fn find_local_task(client: &Client, reference: &str) -> Result<Option<Stri
     }
 }
 
-/// Queries all nodes for a standalone container.
+/// Looks up a standalone container on all nodes.
 async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedContainer> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let lookups = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {

@@ -13,10 +13,10 @@ use crate::output;
 /// Options for `rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Force the removal of a running container, and ignore missing containers
+    /// Kill running containers before removal, and ignore missing containers
     #[arg(short, long)]
     force: bool,
-    /// Remove anonymous volumes associated with the container
+    /// Also remove each container's anonymous volumes
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]

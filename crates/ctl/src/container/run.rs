@@ -22,17 +22,17 @@ use crate::output;
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct RunFlags {
-    /// Run the container in the background and print its ID
+    /// Print the container ID and return without attaching
     #[arg(short, long)]
     detach: bool,
-    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
-    #[arg(long, value_name = "KEYS", default_value = "")]
+    /// Custom key sequence to detach (e.g., ctrl-p,ctrl-q)
+    #[arg(long, value_name = "KEYS", default_value = "", hide_default_value = true)]
     detach_keys: String,
-    /// Proxy received signals to the process
+    /// Forward signals to the container's main process
     #[arg(long, default_value = "true", value_name = "true|false",
           action = clap::ArgAction::Set)]
     sig_proxy: bool,
-    /// Write the container ID to a new file
+    /// New file in which to store the container's ID
     #[arg(long, value_name = "FILE")]
     cidfile: Option<PathBuf>,
     #[command(flatten)]

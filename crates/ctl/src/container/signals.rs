@@ -25,7 +25,7 @@ const FORWARDED_SIGNALS: &[(&str, SignalKindFn)] = &[
 ];
 /// Signals that request termination.
 const TERMINATION_SIGNALS: [&str; 2] = ["INT", "TERM"];
-/// Number of termination signals after which `swarmctl` stops waiting for the container.
+/// Number of termination signals after which `swarmctl` stops waiting for the container to exit.
 const MAX_INTERRUPTS: usize = 3;
 
 /// Installed signal handlers, which buffer signals until they are forwarded.

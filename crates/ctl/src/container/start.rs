@@ -20,8 +20,8 @@ pub struct StartFlags {
     /// Attach the container's STDIN
     #[arg(short, long)]
     interactive: bool,
-    /// Override the key sequence for detaching a container (e.g., ctrl-p,ctrl-q)
-    #[arg(long, value_name = "KEYS", default_value = "")]
+    /// Custom key sequence to detach (e.g., ctrl-p,ctrl-q)
+    #[arg(long, value_name = "KEYS", default_value = "", hide_default_value = true)]
     detach_keys: String,
     #[command(flatten)]
     node: NodeFlag,

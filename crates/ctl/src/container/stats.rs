@@ -41,10 +41,10 @@ type Samples = BTreeMap<String, Value>;
 /// Options for `stats`.
 #[derive(Args, Debug)]
 pub struct StatsFlags {
-    /// Show all containers (default shows just running)
+    /// Include containers that are not running
     #[arg(short, long)]
     all: bool,
-    /// Disable streaming stats and only print the first result
+    /// Print a single sample and exit
     #[arg(long)]
     no_stream: bool,
     /// Do not truncate output
@@ -54,7 +54,7 @@ pub struct StatsFlags {
     node: NodeFlag,
     #[command(flatten)]
     list: ListFlags,
-    /// Containers or tasks (e.g., web.1) (default: all containers on the node)
+    /// Containers or tasks, such as web.1 (default: all running containers on the node)
     #[arg(value_name = "CONTAINER")]
     containers: Vec<String>,
 }

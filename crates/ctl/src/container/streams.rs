@@ -34,7 +34,7 @@ pub struct StreamOptions {
     pub attach_stdin: bool,
     /// Whether the remote process has a TTY.
     pub tty: bool,
-    /// Key sequence that detaches from the container.
+    /// Detach key sequence.
     pub keys: DetachKeys,
     /// Whether signals are forwarded. If not, SIGTERM terminates `swarmctl`.
     pub proxy_signals: bool,

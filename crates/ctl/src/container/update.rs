@@ -14,7 +14,7 @@ use crate::output;
 /// Options for `container update`.
 #[derive(Args, Debug)]
 pub struct UpdateFlags {
-    /// Restart policy to apply when a container exits ("no", "on-failure[:N]", "always", "unless-stopped")
+    /// Restart policy ("no", "on-failure[:N]", "always", "unless-stopped")
     #[arg(long, value_name = "POLICY")]
     restart: Option<String>,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub struct UpdateFlags {
 }
 
 impl UpdateFlags {
-    /// Updates the containers and prints the name of each updated container.
+    /// Applies the changes and prints each updated container's name.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut changes = json!({});
         self.limits.apply(&mut changes)?;

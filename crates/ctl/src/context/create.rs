@@ -12,7 +12,7 @@ use crate::{input, output};
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     /// Description of the context
-    #[arg(long, value_name = "TEXT", default_value = "")]
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
     /// Cluster endpoint (format: host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE or host=ssh://[USER@]HOST; repeat
     /// host= for failover)

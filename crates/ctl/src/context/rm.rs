@@ -10,7 +10,7 @@ use crate::output;
 /// Options for `context rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Force the removal of the current context and switch to "default"
+    /// Remove a context even if it is the current context, and switch to "default"
     #[arg(short, long)]
     force: bool,
     /// Contexts to remove

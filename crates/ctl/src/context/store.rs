@@ -14,7 +14,7 @@ use crate::private_file::StagingDir;
 pub const DEFAULT: &str = "default";
 /// Environment variable that overrides the current context.
 pub const CONTEXT_ENV: &str = "SWARM_CONTEXT";
-/// File that stores the name of the current context.
+/// File that stores the current context's name.
 const CURRENT_FILE: &str = "context";
 
 /// Directory that holds the user's contexts.

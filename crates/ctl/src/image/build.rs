@@ -40,16 +40,16 @@ const QUEUE_CAPACITY: usize = 16;
 /// Options for `build`.
 #[derive(Args, Debug, Default)]
 pub struct BuildFlags {
-    /// Name and optionally a tag for the image (repeatable)
+    /// Image name, with an optional tag (repeatable)
     #[arg(short, long, value_name = "NAME[:TAG]")]
     pub tag: Vec<String>,
     /// Path to the Dockerfile ('-' for STDIN, default: PATH/Dockerfile)
     #[arg(short, long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// Set the target build stage (default: the last stage)
-    #[arg(long, value_name = "STAGE", default_value = "")]
+    /// Dockerfile stage to build (default: the last stage)
+    #[arg(long, value_name = "STAGE", default_value = "", hide_default_value = true)]
     pub target: String,
-    /// Set a build-time variable (NAME alone uses the local value, repeatable)
+    /// Set a build-time variable (NAME alone uses the local value; repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub build_arg: Vec<String>,
     /// Set an image label (repeatable)
@@ -58,7 +58,7 @@ pub struct BuildFlags {
     /// Secret to expose to 'RUN --mount=type=secret' (repeatable)
     #[arg(long, value_name = "id=NAME[,src=FILE|env=VARIABLE]")]
     pub secret: Vec<String>,
-    /// Do not use cache when building the image
+    /// Run every build step, ignoring cached results
     #[arg(long)]
     pub no_cache: bool,
     /// Always attempt to pull newer versions of the base images
@@ -68,24 +68,24 @@ pub struct BuildFlags {
     #[arg(long, value_name = "IMAGE")]
     pub cache_from: Vec<String>,
     /// Set the target platform; a list (e.g., linux/amd64,linux/arm64) builds a multi-platform image
-    #[arg(long, value_name = "OS/ARCHITECTURE", default_value = "")]
+    #[arg(long, value_name = "PLATFORM", default_value = "", hide_default_value = true)]
     pub platform: String,
-    /// Set the networking mode for RUN instructions ("default", "none", "host", or a network name)
-    #[arg(long, value_name = "NETWORK", default_value = "")]
+    /// Network for RUN instructions ("default", "none", "host", or a network name)
+    #[arg(long, value_name = "NETWORK", default_value = "", hide_default_value = true)]
     pub network: String,
     /// Allow a privileged entitlement (network.host enables 'RUN --network=host')
     #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',')]
     pub allow: Vec<String>,
-    /// Add a custom host-to-IP mapping for RUN instructions (repeatable)
-    #[arg(long, value_name = "HOST:IP")]
+    /// Add an /etc/hosts entry for RUN instructions (repeatable)
+    #[arg(long, value_name = "NAME:IP")]
     pub add_host: Vec<String>,
-    /// Push the image to the registry in its name, or to the built-in registry by default
+    /// Push the image after the build (to the built-in registry if its name has no registry host)
     #[arg(long)]
     pub push: bool,
-    /// Suppress the build output and print the image ID on success
+    /// Only print the ID of the built image
     #[arg(short, long)]
     pub quiet: bool,
-    /// Write the image ID to the file
+    /// File in which to store the image's ID
     #[arg(long, value_name = "FILE")]
     pub iidfile: Option<PathBuf>,
     #[command(flatten)]

@@ -17,13 +17,13 @@ use crate::engine::path;
 /// Options for `image import`.
 #[derive(Args, Debug)]
 pub struct ImportFlags {
-    /// Apply a Dockerfile instruction to the created image (e.g., 'CMD ["/web"]', repeatable)
+    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["/web"]'; repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Set the commit message for the imported image
     #[arg(short, long, default_value = "", hide_default_value = true)]
     message: String,
-    /// Platform of the image (e.g., linux/arm64, default: the node's platform)
+    /// Platform of the image (e.g., linux/arm64; default: the node's platform)
     #[arg(long, default_value = "", hide_default_value = true)]
     platform: String,
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub struct ImportFlags {
     #[arg(value_name = "FILE|-")]
     file: PathBuf,
     /// Name of the new image
-    #[arg(value_name = "REPOSITORY[:TAG]", default_value = "")]
+    #[arg(value_name = "REPOSITORY[:TAG]", default_value = "", hide_default_value = true)]
     reference: String,
 }
 

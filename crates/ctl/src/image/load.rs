@@ -16,7 +16,7 @@ use crate::engine::{Engine, path};
 /// Options for `image load`.
 #[derive(Args, Debug)]
 pub struct LoadFlags {
-    /// Read from a tar archive file instead of STDIN
+    /// Tar archive to load (default: STDIN)
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
     /// Suppress the load output
@@ -34,7 +34,7 @@ impl LoadFlags {
     }
 }
 
-/// Uploads an image archive from a file or stdin to a node.
+/// Reads an image archive (file or stdin) and uploads it to a node.
 pub async fn load(engine: &Engine, file: Option<&Path>, progress: ProgressOutput) -> Result<()> {
     let quiet = if progress == ProgressOutput::Quiet { "1" } else { "0" };
     let request = Request::post(path(&["images", "load"], &[("quiet", quiet)]));

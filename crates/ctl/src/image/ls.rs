@@ -49,7 +49,7 @@ pub struct LsFlags {
     /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Filter output based on conditions provided (repeatable)
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     /// Do not truncate output

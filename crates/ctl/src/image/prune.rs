@@ -18,13 +18,13 @@ const UNUSED_WARNING: &str =
 /// Options for `image prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Remove all unused images, not just dangling images
+    /// Also remove tagged images that are unused
     #[arg(short, long)]
     all: bool,
-    /// Provide filter values (e.g., until=24h, repeatable)
+    /// Only remove objects that match a filter (e.g., until=24h; repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]

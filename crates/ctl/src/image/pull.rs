@@ -22,8 +22,9 @@ pub struct PullFlags {
     username: String,
     /// Registry password
     #[arg(long, env = "SWARM_REGISTRY_PASSWORD", default_value = "", hide_env_values = true)]
+    #[arg(hide_default_value = true)]
     password: String,
-    /// Platform of the image (e.g., linux/arm64, default: the node's platform)
+    /// Platform of the image (e.g., linux/arm64; default: the node's platform)
     #[arg(long, default_value = "", hide_default_value = true)]
     platform: String,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::engine::{archive, path};
 /// Options for `image save`.
 #[derive(Args, Debug)]
 pub struct SaveFlags {
-    /// Write to a file instead of STDOUT
+    /// Output file (default: STDOUT)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]

@@ -14,7 +14,7 @@ use crate::{image, output};
 /// Options for `manifest create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Amend an existing manifest list
+    /// Add the images to the list if it already exists
     #[arg(short, long)]
     amend: bool,
     /// Name of the manifest list

@@ -13,7 +13,7 @@ use crate::image;
 /// Options for `manifest push`.
 #[derive(Args, Debug)]
 pub struct PushFlags {
-    /// Remove the local manifest list after the push
+    /// Delete the local copy of the list after pushing
     #[arg(short, long)]
     purge: bool,
     /// Name of the manifest list, including the registry host

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Options for `network connect`.
 #[derive(Args, Debug)]
 pub struct ConnectFlags {
-    /// Add a network-scoped alias for the task
+    /// Additional DNS name for the task on this network
     #[arg(long = "alias", value_name = "NAME")]
     aliases: Vec<String>,
     /// Name or ID of an attachable network

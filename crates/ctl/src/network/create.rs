@@ -18,8 +18,8 @@ const CONFIG_UNSUPPORTED: &str = "not required: each node creates bridge and mac
 /// Options for `network create`.
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// Driver to manage the network: "overlay" (spans all nodes), "bridge" (local to each node) or "macvlan" (uses the
-    /// host interface from --opt parent=LINK)
+    /// Network driver: "overlay" (spans all nodes), "bridge" (local to each node) or "macvlan" (uses the host interface from
+    /// --opt parent=LINK)
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
     /// Set a driver-specific option (e.g., mtu=1400; encrypted=false disables encryption between nodes; repeatable)
@@ -28,7 +28,7 @@ pub struct CreateFlags {
     /// Set a network label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Restrict external access to the network
+    /// Isolate the network from external traffic
     #[arg(long)]
     internal: bool,
     /// Allow attaching running tasks with 'network connect'
@@ -39,6 +39,7 @@ pub struct CreateFlags {
     ingress: bool,
     /// Enable IPv6, with an automatically allocated subnet unless --subnet specifies one
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     ipv6: Option<bool>,
     /// Subnet in CIDR format (repeatable; the first subnet contains the gateway)
     #[arg(long, value_name = "CIDR")]

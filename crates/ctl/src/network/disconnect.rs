@@ -14,7 +14,7 @@ pub struct DisconnectFlags {
     /// Do not fail if the task does not exist or is not connected
     #[arg(short, long)]
     force: bool,
-    /// Name or ID of the network
+    /// Network name or ID
     #[arg(value_name = "NETWORK")]
     network: String,
     /// Name (e.g., web.1) or ID of the task

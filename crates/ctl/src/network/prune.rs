@@ -19,10 +19,10 @@ use crate::{filter, input, output};
 /// Options for `network prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     force: bool,
-    /// Provide filter values (e.g., until=24h, repeatable)
+    /// Only remove objects that match a filter (e.g., until=24h; repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
 }

@@ -18,13 +18,13 @@ pub struct UpdateFlags {
     /// Add a subnet (repeatable)
     #[arg(long, value_name = "CIDR")]
     add_subnet: Vec<Ipv4Net>,
-    /// Add or update a label (repeatable)
+    /// Set a label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
     /// Remove a label (repeatable)
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Name or ID of the network
+    /// Network name or ID
     #[arg(value_name = "NETWORK")]
     network: String,
 }

@@ -14,7 +14,7 @@ use swarm_docker_types::node::{availability, reachability, role, state};
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PrettyFlags,
+    pretty: PrettyFlags,
     /// Node names or IDs, or "self" for the current node
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
@@ -30,7 +30,7 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&nodes, errors, swarm_docker_types::node::node, pretty)
+        self.pretty.print(&nodes, errors, swarm_docker_types::node::node, pretty)
     }
 }
 

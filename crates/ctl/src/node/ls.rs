@@ -37,7 +37,7 @@ const FILTERS: FilterKeys = FilterKeys(&[
 /// Options for `node ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Filter output based on conditions provided
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

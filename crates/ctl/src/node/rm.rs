@@ -11,7 +11,7 @@ use crate::output;
 /// Options for `node rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Force remove a node from the swarm, even if it is not down
+    /// Remove a node even if it is not down
     #[arg(short, long)]
     force: bool,
     /// Node names or IDs

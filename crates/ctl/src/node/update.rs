@@ -20,7 +20,7 @@ pub struct UpdateFlags {
     /// Availability of the node
     #[arg(long, value_enum)]
     availability: Option<Availability>,
-    /// Add or update a node label
+    /// Set a node label
     #[arg(long, value_name = "KEY[=VALUE]")]
     label_add: Vec<String>,
     /// Remove a node label

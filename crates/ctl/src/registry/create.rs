@@ -23,7 +23,7 @@ use crate::registry_auth::cluster::{LABEL, NAME};
 use crate::service::image;
 use crate::{output, service};
 
-/// Image storage path inside the registry container.
+/// Directory in which the registry container stores images.
 const STORAGE_PATH: &str = "/var/lib/registry";
 const PORT: u16 = 5000;
 /// Name of the secret that contains the registry configuration.
@@ -48,7 +48,7 @@ pub struct CreateFlags {
     /// Number of tasks (more than one requires a volume shared by all nodes)
     #[arg(long, value_name = "N", default_value_t = 1)]
     replicas: u64,
-    /// Image storage: a volume name, a directory shared by all nodes (e.g. /mnt/shared), or a mount specification as in
+    /// Image storage: a volume name, a directory shared by all nodes (e.g., /mnt/shared), or a mount specification as in
     /// 'service create --mount' (default: the node-local volume "registry")
     #[arg(long, value_name = "VOLUME")]
     volume: Option<String>,
@@ -61,7 +61,7 @@ pub struct CreateFlags {
     /// Port to publish on all nodes
     #[arg(long, default_value_t = PORT)]
     port: u16,
-    /// Additional hostname that clients outside the swarm use to reach the registry
+    /// Additional hostname that clients outside the cluster use to reach the registry
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use crate::registry_auth::cluster::{NAME, cluster_registry};
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormatFlags,
+    format: FormatFlags,
 }
 
 impl InspectFlags {
@@ -28,6 +28,6 @@ impl InspectFlags {
             "Password": auth.password,
             "Certificate": registry.certificate_pem,
         });
-        inspect::print(&[details], Vec::new(), &self.form)
+        inspect::print(&[details], Vec::new(), &self.format)
     }
 }

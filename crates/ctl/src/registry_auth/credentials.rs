@@ -23,7 +23,7 @@ const TOKEN_USER: &str = "<token>";
 const NOT_FOUND: &str = "credentials not found in native keychain";
 
 /// Credential store backed by Docker's `config.json`.
-pub struct Credentials {
+pub struct CredentialStore {
     path: PathBuf,
     config: Map<String, Value>,
 }
@@ -37,7 +37,7 @@ pub enum StorageLocation {
     Helper(String),
 }
 
-impl Credentials {
+impl CredentialStore {
     /// Loads the user's configuration file. A missing file is treated as empty.
     pub fn open() -> Result<Self> {
         let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
@@ -230,7 +230,7 @@ mod tests {
     fn stores_docker_format_and_preserves_other_settings() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/config.json");
-        let mut credentials = Credentials::load(path.clone()).unwrap();
+        let mut credentials = CredentialStore::load(path.clone()).unwrap();
         credentials.config.insert("detachKeys".into(), json!("ctrl-x"));
         assert_eq!(
             credentials.store(&test_auth("r.example:5000")).unwrap(),
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(file["auths"]["r.example:5000"]["auth"], STANDARD.encode("user:pa:ss"));
         assert!(file["auths"][DOCKER_HUB_KEY].is_object(), "{text}");
 
-        let mut reloaded = Credentials::load(path).unwrap();
+        let mut reloaded = CredentialStore::load(path).unwrap();
         assert_eq!(reloaded.get("r.example:5000").unwrap(), Some(test_auth("r.example:5000")));
         assert_eq!(reloaded.get(DOCKER_HUB).unwrap(), Some(test_auth(DOCKER_HUB)));
         assert_eq!(reloaded.get("r.example").unwrap(), None);
@@ -264,12 +264,12 @@ mod tests {
             "empty.example": {},
         }});
         fs::write(&path, config.to_string()).unwrap();
-        let credentials = Credentials::load(path.clone()).unwrap();
+        let credentials = CredentialStore::load(path.clone()).unwrap();
         assert_eq!(credentials.get("r.example").unwrap(), Some(test_auth("r.example")));
         assert_eq!(credentials.get("t.example").unwrap().unwrap().identity_token, "abc");
         assert_eq!(credentials.get("empty.example").unwrap(), None);
         fs::write(&path, "{").unwrap();
-        let error = Credentials::load(path).err().unwrap().to_string();
+        let error = CredentialStore::load(path).err().unwrap().to_string();
         assert!(error.ends_with("config.json is not valid JSON"), "{error}");
     }
 
@@ -278,7 +278,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.json");
         fs::write(&path, r#"{"credHelpers": {"r.example": "no-such-helper"}}"#).unwrap();
-        let credentials = Credentials::load(path).unwrap();
+        let credentials = CredentialStore::load(path).unwrap();
         let error = credentials.get("r.example").unwrap_err().to_string();
         assert_eq!(error, "failed to run docker-credential-no-such-helper");
         assert_eq!(credentials.get("other.example").unwrap(), None);

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::{CheckRegistryAuthRequest, RegistryAuth};
 
-use super::credentials::{Credentials, StorageLocation};
+use super::credentials::{CredentialStore, StorageLocation};
 use super::{blocking, parse_host};
 use crate::client::{Client, local_response};
 use crate::{input, output, terminal};
@@ -20,11 +20,11 @@ pub struct LoginFlags {
     /// Password (visible to other local users; prefer --password-stdin)
     #[arg(short, long, conflicts_with = "password_stdin")]
     password: Option<String>,
-    /// Take the password from stdin
+    /// Read the password from STDIN
     #[arg(long, requires = "username")]
     password_stdin: bool,
     /// Registry server (default: Docker Hub)
-    #[arg(value_name = "SERVER", default_value = "")]
+    #[arg(value_name = "SERVER", default_value = "", hide_default_value = true)]
     server: String,
 }
 
@@ -47,7 +47,7 @@ impl LoginFlags {
         let request = CheckRegistryAuthRequest { auth: Some(auth.clone()) };
         local_response(client.images().check_registry_auth(request).await)?;
         if let StorageLocation::File(path) =
-            blocking(move || Credentials::open()?.store(&auth)).await?
+            blocking(move || CredentialStore::open()?.store(&auth)).await?
         {
             output::diagnostic(format_args!(
                 "warning: your password is stored unencrypted in {}; configure a credential \

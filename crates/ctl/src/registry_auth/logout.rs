@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::credentials::Credentials;
+use super::credentials::CredentialStore;
 use super::{blocking, parse_host};
 use crate::output;
 
@@ -11,7 +11,7 @@ use crate::output;
 #[derive(Args, Debug)]
 pub struct LogoutFlags {
     /// Registry server (default: Docker Hub)
-    #[arg(value_name = "SERVER", default_value = "")]
+    #[arg(value_name = "SERVER", default_value = "", hide_default_value = true)]
     server: String,
 }
 
@@ -20,7 +20,7 @@ impl LogoutFlags {
     pub async fn run(self) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let name = registry.clone();
-        let existed = blocking(move || Credentials::open()?.remove(&name)).await?;
+        let existed = blocking(move || CredentialStore::open()?.remove(&name)).await?;
         let message = if existed { "Removing login credentials for" } else { "Not logged in to" };
         Ok(output::line(format_args!("{message} {registry}"))?)
     }

@@ -14,7 +14,7 @@ pub const MAX_DATA_SIZE: usize = 500 * 1024;
 /// Options for `secret create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Secret labels
+    /// Set a secret label (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     #[arg(short, long, hide = true)]

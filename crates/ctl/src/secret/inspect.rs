@@ -13,7 +13,7 @@ use swarm_docker_types::time::rfc3339;
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PrettyFlags,
+    pretty: PrettyFlags,
     /// Secret names or IDs
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<String>,
@@ -29,7 +29,7 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        self.page.print(&secrets, errors, swarm_docker_types::secret::secret, pretty)
+        self.pretty.print(&secrets, errors, swarm_docker_types::secret::secret, pretty)
     }
 }
 

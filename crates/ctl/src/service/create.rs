@@ -42,26 +42,26 @@ pub struct CreateFlags {
     /// Set environment variables
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Read in a file of environment variables
+    /// Load environment variables from a file
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Attach a filesystem mount to the service (format: type=volume|bind|tmpfs,source=...,target=...)
+    /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount: Vec<Mount>,
     /// Network attachments (format: NAME or name=...,alias=...)
     #[arg(long, value_name = "NETWORK")]
     network: Vec<String>,
-    /// Publish a port as a node port (format: [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or
+    /// Publish a service port (format: [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or
     /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional host_ip=...,name=...,proxy=v2)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Specify secrets to expose to the service (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
+    /// Mount a secret in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
-    /// Specify configs to expose to the service (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
+    /// Mount a config in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)
     #[arg(long, value_name = "CONFIG")]
     config: Vec<String>,
-    /// Placement constraints (e.g. "node.role==manager")
+    /// Placement constraints (e.g., node.role==manager)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Vec<String>,
     /// Add a placement preference (format: spread=node.labels.KEY)
@@ -70,19 +70,19 @@ pub struct CreateFlags {
     /// Reserve user-defined resources
     #[arg(long, value_name = "KIND=N")]
     generic_resource: Vec<String>,
-    /// Set one or more supplementary user groups for the container
+    /// Add supplementary groups
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
-    /// Set custom DNS servers
+    /// Set DNS servers
     #[arg(long, value_name = "IP")]
     dns: Vec<String>,
     /// Set DNS options
     #[arg(long, value_name = "OPTION")]
     dns_option: Vec<String>,
-    /// Set custom DNS search domains
+    /// Set DNS search domains
     #[arg(long, value_name = "DOMAIN")]
     dns_search: Vec<String>,
-    /// Set one or more custom host-to-IP mappings
+    /// Add /etc/hosts entries
     #[arg(long, value_name = "NAME:IP")]
     host: Vec<String>,
     /// Sysctl options

@@ -57,33 +57,34 @@ pub struct SharedFlags {
     /// relative to the task's CPU reservation, or its limit, or one CPU if neither is set
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
     autoscale: Option<autoscale::Rule>,
-    /// Maximum number of tasks per node (0 = unlimited)
+    /// Per-node limit on the service's tasks (0 = unlimited)
     #[arg(long, value_name = "N")]
     replicas_max_per_node: Option<u64>,
     /// Never run two instances of a task, even during a network partition. An isolated node stops its task after 15s,
     /// before the replacement starts
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     singleton: Option<bool>,
-    /// Scheduling priority (default 0). Higher-priority tasks are scheduled first and can preempt other tasks if enabled
-    /// (see 'update --preemption')
+    /// Scheduling priority (default: 0). Higher-priority tasks are scheduled first and can preempt other tasks if enabled
+    /// (see 'swarmctl update --preemption')
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Endpoint mode
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, value_name = "MODE")]
     endpoint_mode: Option<EndpointModeFlag>,
-    /// Load balancing policy ("round-robin", "random", "source-hash") (default "round-robin")
+    /// Load balancing policy ("round-robin", "random", "source-hash"; default: round-robin)
     #[arg(long, value_name = "POLICY", value_parser = parse_lb_policy)]
     lb_policy: Option<LbPolicy>,
     /// Reset TCP connections to the service after this idle time, e.g. 2h30m (0 for the default of 5 days)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     idle_timeout: Option<Duration>,
-    /// Logging driver for the service
+    /// Log driver
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Logging driver options
+    /// Log driver options
     #[arg(long, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
-    /// Send registry authentication details to swarm agents (see 'swarmctl login')
+    /// Pass your registry credentials to the nodes for image pulls (see 'swarmctl login')
     #[arg(long)]
     pub with_registry_auth: bool,
     /// Do not resolve the image digest; each node resolves the image independently
@@ -92,8 +93,9 @@ pub struct SharedFlags {
     /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     pub dry_run: bool,
-    /// Exit immediately instead of waiting for the service to converge
+    /// Return without waiting for the tasks to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     detach: Option<bool>,
     /// Suppress progress output
     #[arg(short, long)]

@@ -24,7 +24,7 @@ use crate::inspect::PrettyFlags;
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    page: PrettyFlags,
+    pretty: PrettyFlags,
     /// Service names or IDs
     #[arg(value_name = "SERVICE", required = true)]
     services: Vec<String>,
@@ -46,7 +46,7 @@ impl InspectFlags {
         let networks = call!(client, list_networks, ListNetworksRequest::default())?.networks;
         let networks = swarm_docker_types::attachment::Networks::new(&networks);
         let object = |service: &Service| swarm_docker_types::service::service(service, &networks);
-        self.page.print(&services, errors, object, pretty)
+        self.pretty.print(&services, errors, object, pretty)
     }
 }
 

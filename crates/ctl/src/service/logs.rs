@@ -25,7 +25,7 @@ pub use reader::{LogSource, read};
 pub struct LogsFlags {
     #[command(flatten)]
     pub read: ReadFlags,
-    /// Name or ID of a service or task
+    /// Service or task (name or ID)
     #[arg(value_name = "SERVICE|TASK")]
     pub reference: String,
 }
@@ -36,10 +36,10 @@ pub struct ReadFlags {
     /// Follow log output
     #[arg(short, long)]
     pub follow: bool,
-    /// Show logs since timestamp (e.g. "2026-01-02T15:04:05Z") or relative (e.g. "10m" for 10 minutes)
+    /// Show logs since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Number of lines to show from the end of each task's logs, or "all"
+    /// Only show the last N lines of each log, or "all"
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub tail: String,
     /// Include logs of tasks that have been replaced
@@ -48,13 +48,13 @@ pub struct ReadFlags {
     /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
-    /// Do not map IDs to names in output
+    /// Show IDs instead of names
     #[arg(long)]
     no_resolve: bool,
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-    /// Do not include task IDs in output
+    /// Omit task IDs from the line prefix
     #[arg(long)]
     no_task_ids: bool,
     /// Do not prefix lines with task and node names

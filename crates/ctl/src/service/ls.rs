@@ -35,7 +35,7 @@ pub const FILTERS: FilterKeys = FilterKeys(&[
 /// Options for `service ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Filter output based on conditions provided
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

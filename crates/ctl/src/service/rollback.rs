@@ -14,14 +14,15 @@ use crate::retry::Retry;
 /// Options for `service rollback`.
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
-    /// Version to restore, as listed by 'service history' (default: the previous spec). The replica count is preserved
+    /// Version to restore, as listed by 'service history' (default: the previous version). The replica count is preserved
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
     /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     dry_run: bool,
-    /// Exit immediately instead of waiting for the service to converge
+    /// Return without waiting for the tasks to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     detach: Option<bool>,
     /// Suppress progress output
     #[arg(short, long)]

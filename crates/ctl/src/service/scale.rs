@@ -18,8 +18,9 @@ pub struct ScaleFlags {
     /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
     dry_run: bool,
-    /// Exit immediately instead of waiting for the service to converge
+    /// Return without waiting for the tasks to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     detach: Option<bool>,
     #[command(flatten)]
     timeout: TimeoutFlag,

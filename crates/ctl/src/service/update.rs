@@ -28,10 +28,10 @@ pub struct UpdateFlags {
     /// Service command args, using shell quoting
     #[arg(long, allow_hyphen_values = true)]
     args: Option<String>,
-    /// Force update even if no changes require it (reruns a job)
+    /// Replace the tasks even if the configuration is unchanged (reruns a job)
     #[arg(long)]
     force: bool,
-    /// Roll back to the previous specification
+    /// Roll back to the previous configuration
     #[arg(long)]
     rollback: bool,
     #[command(flatten)]
@@ -48,28 +48,28 @@ pub struct UpdateFlags {
 /// Commonly used list options.
 #[derive(Args, Debug, Default, PartialEq)]
 struct ListFlags {
-    /// Add or update a service label
+    /// Set a service label
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
-    /// Remove a label by its key
+    /// Remove a service label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Add or update a container label
+    /// Set a container label
     #[arg(long, value_name = "KEY=VALUE")]
     container_label_add: Vec<String>,
-    /// Remove a container label by its key
+    /// Remove a container label
     #[arg(long, value_name = "KEY")]
     container_label_rm: Vec<String>,
-    /// Add or update an environment variable
+    /// Set an environment variable
     #[arg(long, value_name = "KEY[=VALUE]")]
     env_add: Vec<String>,
     /// Remove an environment variable
     #[arg(long, value_name = "KEY")]
     env_rm: Vec<String>,
-    /// Add or update a mount on a service
+    /// Add or replace a mount
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount_add: Vec<Mount>,
-    /// Remove a mount by its target path
+    /// Remove the mount at a target path
     #[arg(long, value_name = "TARGET")]
     mount_rm: Vec<String>,
     /// Add a network
@@ -78,10 +78,10 @@ struct ListFlags {
     /// Remove a network
     #[arg(long, value_name = "NETWORK")]
     network_rm: Vec<String>,
-    /// Add or update a published port
+    /// Add or replace a published port
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
-    /// Remove a published port by its target port
+    /// Stop publishing a target port
     #[arg(long, value_name = "TARGET[/PROTOCOL]")]
     publish_rm: Vec<String>,
     /// Add a secret to the service
@@ -119,16 +119,16 @@ struct AdvancedListFlags {
     /// Remove a generic resource
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
-    /// Add a supplementary user group to the container
+    /// Add a supplementary group
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Remove a supplementary user group from the container
+    /// Remove a supplementary group
     #[arg(long, value_name = "GROUP")]
     group_rm: Vec<String>,
-    /// Add a custom DNS server
+    /// Add a DNS server
     #[arg(long, value_name = "IP")]
     dns_add: Vec<String>,
-    /// Remove a custom DNS server
+    /// Remove a DNS server
     #[arg(long, value_name = "IP")]
     dns_rm: Vec<String>,
     /// Add a DNS option
@@ -137,28 +137,28 @@ struct AdvancedListFlags {
     /// Remove a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
-    /// Add a custom DNS search domain
+    /// Add a search domain for DNS lookups
     #[arg(long, value_name = "DOMAIN")]
     dns_search_add: Vec<String>,
-    /// Remove a DNS search domain
+    /// Remove a search domain for DNS lookups
     #[arg(long, value_name = "DOMAIN")]
     dns_search_rm: Vec<String>,
-    /// Add a custom host-to-IP mapping
+    /// Add an /etc/hosts entry
     #[arg(long, value_name = "NAME:IP")]
     host_add: Vec<String>,
-    /// Remove a custom host-to-IP mapping
+    /// Remove an /etc/hosts entry
     #[arg(long, value_name = "NAME[:IP]")]
     host_rm: Vec<String>,
-    /// Add or update a sysctl option
+    /// Set a kernel parameter
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl_add: Vec<String>,
-    /// Remove a sysctl option
+    /// Remove a kernel parameter
     #[arg(long, value_name = "KEY")]
     sysctl_rm: Vec<String>,
-    /// Add or update a ulimit option
+    /// Set a ulimit
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit_add: Vec<String>,
-    /// Remove a ulimit option
+    /// Remove a ulimit
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
 }

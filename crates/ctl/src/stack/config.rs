@@ -9,10 +9,10 @@ use crate::output;
 /// Options for `stack config`.
 #[derive(Args, Debug)]
 pub struct ConfigFlags {
-    /// Path to a Compose file, or "-" to read from stdin (later files are merged over earlier ones)
+    /// Compose file ("-" for STDIN; later files are merged over earlier ones)
     #[arg(short, long, value_name = "FILE|-", required = true)]
     compose_file: Vec<String>,
-    /// Skip interpolation and output only the merged config
+    /// Merge the files without substituting variables
     #[arg(long)]
     skip_interpolation: bool,
     /// Treat warnings as errors

@@ -36,14 +36,14 @@ enum ResolveImage {
 /// Options for `stack deploy`.
 #[derive(Args, Debug)]
 pub struct DeployFlags {
-    /// Path to a Compose file, or "-" to read from stdin (later files are merged over earlier ones)
+    /// Compose file ("-" for STDIN; later files are merged over earlier ones)
     #[arg(short, long, value_name = "FILE|-", required_unless_present = "second")]
     compose_file: Vec<String>,
-    /// Prune services that are no longer referenced
+    /// Remove the stack's services that the Compose files do not define
     #[arg(long)]
     prune: bool,
-    /// Query the registry to resolve image digest and supported platforms
-    #[arg(long, value_enum, default_value = "always")]
+    /// When to look up image digests and platforms in the registry
+    #[arg(long, value_enum, default_value = "always", value_name = "POLICY")]
     resolve_image: ResolveImage,
     /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]
@@ -54,8 +54,9 @@ pub struct DeployFlags {
     /// Treat the Compose files as untrusted: deny access to other local files and the environment
     #[arg(long)]
     isolated: bool,
-    /// Exit immediately instead of waiting for the stack services to converge
+    /// Return without waiting for the tasks to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     detach: Option<bool>,
     #[command(flatten)]
     timeout: TimeoutFlag,
@@ -65,7 +66,7 @@ pub struct DeployFlags {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Send registry authentication details to swarm agents (see 'swarmctl login')
+    /// Pass your registry credentials to the nodes for image pulls (see 'swarmctl login')
     #[arg(long)]
     with_registry_auth: bool,
     /// Stack name

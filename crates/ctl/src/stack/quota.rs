@@ -32,7 +32,7 @@ pub enum QuotaCommand {
     /// Remove a quota, so that the default applies
     #[command(alias = "remove")]
     Rm(QuotaTarget),
-    /// Set limits of a quota; unspecified limits are unchanged
+    /// Set the limits of a quota, leaving the others unchanged
     Set(SetFlags),
 }
 
@@ -40,7 +40,7 @@ pub enum QuotaCommand {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 pub struct QuotaTarget {
-    /// Select the default for all stacks instead of one stack
+    /// Select the default quota instead of a stack's quota
     #[arg(long)]
     default: bool,
     /// Stack name
@@ -64,7 +64,7 @@ pub struct SetFlags {
     /// Maximum number of services, networks, secrets and configs, or "unlimited"
     #[arg(long, value_name = "N", group = "limits", value_parser = parse_count)]
     objects: Option<u64>,
-    /// Maximum size of these objects and their tasks in the store, or "unlimited"
+    /// Maximum stored size of the stack's objects and tasks, or "unlimited"
     #[arg(long, value_name = "SIZE", group = "limits", value_parser = parse_size)]
     size: Option<u64>,
     #[command(flatten)]

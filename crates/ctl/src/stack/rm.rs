@@ -30,10 +30,12 @@ const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Options for `stack rm`.
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Do not wait for stack removal
+    /// Return without waiting for the tasks to stop
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     detach: Option<bool>,
-    /// Maximum time to wait for the tasks to stop (0s to wait indefinitely) (default: the longest stop grace period plus 1m)
+    /// Maximum time to wait for the tasks to stop (0s to wait indefinitely; default: the longest stop grace period plus
+    /// 1m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
     /// Stack names

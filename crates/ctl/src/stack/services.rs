@@ -12,7 +12,7 @@ use crate::{output, service};
 /// Options for `stack services`.
 #[derive(Args, Debug)]
 pub struct ServicesFlags {
-    /// Filter output based on conditions provided
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = service::FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

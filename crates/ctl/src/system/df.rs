@@ -25,7 +25,7 @@ const ACTIVE_STATES: [&str; 3] = ["running", "paused", "restarting"];
 /// Options for `system df`.
 #[derive(Args, Debug)]
 pub struct DfFlags {
-    /// Show detailed information on space usage
+    /// List the disk usage of each object
     #[arg(short, long)]
     verbose: bool,
     #[command(flatten)]

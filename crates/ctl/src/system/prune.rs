@@ -14,16 +14,16 @@ use crate::{filter, image, input, output};
 /// Options for `system prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Remove all unused images, not just dangling ones
+    /// Also remove tagged images that are unused
     #[arg(short, long)]
     all: bool,
     /// Prune anonymous volumes
     #[arg(long)]
     volumes: bool,
-    /// Provide filter values (e.g. "until=24h")
+    /// Only remove objects that match a filter (e.g., until=24h; repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = filter::PRUNE_KEYS)]
     filter: Vec<Filter>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]

@@ -10,12 +10,12 @@ use crate::{labels, output};
 /// Options for `volume create`.
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Set metadata for a volume
+    /// Set a volume label (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     #[arg(short, long, hide = true, default_value = "local")]
     driver: String,
-    /// Set driver specific options: type, o and device (e.g. "type=nfs")
+    /// Set a driver-specific option: "type", "o" or "device" (e.g., type=nfs; repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
     /// Volume name (default: randomly generated)

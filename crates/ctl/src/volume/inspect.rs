@@ -12,7 +12,7 @@ use crate::inspect::{FormatFlags, print};
 #[derive(Args, Debug)]
 pub struct InspectFlags {
     #[command(flatten)]
-    form: FormatFlags,
+    format: FormatFlags,
     #[command(flatten)]
     node: NodeFlag,
     /// Volume names
@@ -31,6 +31,6 @@ impl InspectFlags {
                 Err(error) => errors.push(error),
             }
         }
-        print(&volumes, errors, &self.form)
+        print(&volumes, errors, &self.format)
     }
 }

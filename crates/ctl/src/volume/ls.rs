@@ -19,7 +19,7 @@ const FILTERS: FilterKeys =
 /// Options for `volume ls`.
 #[derive(Args, Debug)]
 pub struct LsFlags {
-    /// Provide filter values (e.g. "dangling=true")
+    /// Only show results that match a filter (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
     #[command(flatten)]

@@ -16,13 +16,13 @@ const FILTERS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[])]);
 /// Options for `volume prune`.
 #[derive(Args, Debug)]
 pub struct PruneFlags {
-    /// Remove all unused volumes, not just anonymous ones
+    /// Also remove named volumes that are unused
     #[arg(short, long)]
     all: bool,
-    /// Provide filter values (e.g. "label=<label>")
+    /// Only remove objects that match a filter (e.g., label=KEY; repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = FILTERS)]
     filter: Vec<Filter>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub struct PruneFlags {
 }
 
 impl PruneFlags {
-    /// Removes the volumes that are not used by any container.
+    /// Removes unused volumes.
     pub async fn run(self, client: &Client) -> Result<()> {
         let kind = if self.all { "volumes" } else { "anonymous volumes" };
         let prompt = format!("This will remove all unused {kind} on the node");

@@ -76,7 +76,7 @@ fn parse_namespaces(
         }
     }
     match host.string("IpcMode")?.as_str() {
-        // IPC sharing is not supported, so `shareable` is equivalent to `private`.
+        // Sharing IPC between containers is not supported, so `shareable` is equivalent to `private`.
         "" | "private" | "shareable" => {}
         "host" => spec.ipc = Sharing::Host,
         mode if mode == "none" || mode.starts_with("container:") => {

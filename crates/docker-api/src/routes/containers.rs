@@ -281,7 +281,7 @@ async fn logs(
         stdout: params.stdout,
         stderr: params.stderr,
     };
-    let framing = LogFormat::new(container.spec().tty, version);
+    let format = LogFormat::new(container.spec().tty, version);
     let until = params.until.and_then(|until| u64::try_from(until).ok()).unwrap_or(u64::MAX);
     let lines = api.engine().logs(&container.id, options)?.take_until(params.deadline());
     let frames = lines
@@ -289,15 +289,15 @@ async fn logs(
         .map(move |line| {
             let mut out = Vec::new();
             match line {
-                Ok(line) => write_log_line(framing, &params, &line, &mut out),
-                Err(error) => framing.write_error(&mut out, &error.to_string()),
+                Ok(line) => write_log_line(format, &params, &line, &mut out),
+                Err(error) => format.write_error(&mut out, &error.to_string()),
             }
             Bytes::from(out)
         });
-    Ok(framing.response(frames))
+    Ok(format.response(frames))
 }
 
-fn write_log_line(framing: LogFormat, params: &LogQuery, line: &LogLine, out: &mut Vec<u8>) {
+fn write_log_line(format: LogFormat, params: &LogQuery, line: &LogLine, out: &mut Vec<u8>) {
     let stream = if line.stream == LogStream::Stderr { 2 } else { 1 };
     let time = i64::try_from(line.time).unwrap_or(i64::MAX);
     let time = match params.timestamps {
@@ -305,5 +305,5 @@ fn write_log_line(framing: LogFormat, params: &LogQuery, line: &LogLine, out: &m
         false => String::new(),
     };
     let end: &[u8] = if line.partial { b"" } else { b"\n" };
-    framing.write_frame(out, stream, &[time.as_bytes(), &line.data, end]);
+    format.write_frame(out, stream, &[time.as_bytes(), &line.data, end]);
 }

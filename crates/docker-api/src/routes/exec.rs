@@ -102,14 +102,14 @@ async fn start(
         return Ok(StatusCode::OK.into_response());
     }
     // The start request determines the output framing, regardless of the TTY setting at creation.
-    let framing = LogFormat::new(body.flag("Tty")?, version);
+    let format = LogFormat::new(body.flag("Tty")?, version);
     // `StartFirst` is an extension that reports a start failure in the response status.
     if body.flag("StartFirst")?
         && let Some(upgrade) = upgrade
     {
-        return run::start_then_attach(&api, exec, size, framing, upgrade).await;
+        return run::start_then_attach(&api, exec, size, format, upgrade).await;
     }
-    run::start_attached(&api, exec, size, framing, upgrade).await
+    run::start_attached(&api, exec, size, format, upgrade).await
 }
 
 async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {

@@ -177,7 +177,7 @@ impl Engine {
         let run_dir = self.run_dir(id);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         // Write the record last, because a directory without a record denotes an incomplete container.
-        swarm_disk::with_reserve(&dir, || write_files(&record, &dir))
+        swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .and_then(|()| save_record(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
         Ok(PendingContainer { record, files })

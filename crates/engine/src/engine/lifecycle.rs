@@ -152,7 +152,7 @@ impl Engine {
         let _ = fs::remove_dir_all(&run_dir);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         // A power loss may have truncated unsynced container files.
-        swarm_disk::with_reserve(&dir, || write_files(record, &dir))
+        swarm_disk::with_reserved_space(&dir, || write_files(record, &dir))
             .map_err(EngineError::io(format!("write files of container {}", record.name)))?;
         // The exit file may be missing if the disk was full.
         ignore_not_found(fs::remove_file(dir.join(file::EXIT)))

@@ -23,7 +23,8 @@ impl Engine {
                 File::options().append(true).create(true).open(dir.join(file::VOLUMES))?;
             list.write_all(format!("{name}\n").as_bytes())
         };
-        swarm_disk::with_reserve(&dir, append).map_err(EngineError::io("record pending volume"))
+        swarm_disk::with_reserved_space(&dir, append)
+            .map_err(EngineError::io("record pending volume"))
     }
 
     /// Removes the volumes created for the incomplete container in `dir`. Performs blocking I/O.

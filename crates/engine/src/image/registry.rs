@@ -38,8 +38,9 @@ use super::reference::Reference;
 const DOCKER_HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
 /// Maximum time to wait for data from a registry.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a complete document, as a multiple of [`READ_TIMEOUT`]. Prevents a slow registry from stalling a pull.
-const DOCUMENT_TIMEOUT_FACTOR: u32 = 4;
+/// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`]. Prevents a slow
+/// registry from stalling a pull.
+const REQUEST_TIMEOUT_FACTOR: u32 = 4;
 /// Accepted manifest media types, in order of preference.
 const MANIFEST_MEDIA_TYPES: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
@@ -54,7 +55,7 @@ pub(super) struct Registry {
     scope: String,
     /// Cached `Authorization` header. The lock is never held across an await.
     authorization: Mutex<Option<HeaderValue>>,
-    document_timeout: Duration,
+    request_timeout: Duration,
     tls_hints: TlsHints,
     /// Whether the registry is configured at runtime and reached over the cluster's networks.
     is_cluster_registry: bool,
@@ -109,7 +110,7 @@ impl Registry {
             auth,
             scope: format!("repository:{}:pull", reference.repository),
             authorization: Mutex::default(),
-            document_timeout: response_timeout * DOCUMENT_TIMEOUT_FACTOR,
+            request_timeout: response_timeout * REQUEST_TIMEOUT_FACTOR,
             tls_hints: access.tls_hints(route.host(&reference.registry), &route),
             is_cluster_registry: access.trusted.find(&reference.registry).is_some(),
         })
@@ -146,7 +147,7 @@ impl Registry {
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
         let request = self.http.get(format!("{}/manifests/{name}", self.url));
         let request =
-            request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.document_timeout);
+            request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);
         let response = self.send(request).await?;
         let subject = || format!("manifest for {}", self.reference);
         let bytes = response::read(response, MAX_JSON_SIZE)

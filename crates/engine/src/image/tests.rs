@@ -110,7 +110,7 @@ async fn images_survive_power_loss_at_any_write() {
     let (dir, store) = store().await;
     let copies = tempfile::tempdir().unwrap();
     let digest = load(&store, "web:1", &layer("x")).await.digest;
-    let recorder = swarm_disk::PowerCutRecorder::record(dir.path(), copies.path());
+    let recorder = swarm_disk::PowerLossRecorder::record(dir.path(), copies.path());
     load(&store, "web:2", &layer("y")).await;
     store.tag("web:1", "web:3").await.unwrap();
     store.remove("web:2", false, HashSet::new()).await.unwrap();

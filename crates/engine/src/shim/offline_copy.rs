@@ -26,9 +26,9 @@ use crate::spec::{NetworkMode, Resources, Sharing};
 use crate::wire::FileAction;
 
 /// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to standard error.
-pub fn run(dir: &Path, run: &Path, action: &str) -> i32 {
+pub fn run(dir: &Path, run_dir: &Path, action: &str) -> i32 {
     let action = serde_json::from_str(action).map_err(|e| format!("failed to parse request: {e}"));
-    exit_code(action.and_then(|action| supervise(&helper_plan(dir)?, run, &action)))
+    exit_code(action.and_then(|action| supervise(&helper_plan(dir)?, run_dir, &action)))
 }
 
 fn exit_code(result: Result<i32, String>) -> i32 {
@@ -69,15 +69,16 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
 }
 
 /// Mounts the root filesystem, runs the action in a child process and returns the child's exit code.
-fn supervise(plan: &Plan, run: &Path, action: &FileAction) -> Result<i32, String> {
-    fs::create_dir_all(run).map_err(|e| format!("failed to create {}: {e}", run.display()))?;
+fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, String> {
+    fs::create_dir_all(run_dir)
+        .map_err(|e| format!("failed to create {}: {e}", run_dir.display()))?;
     // A helper that was killed leaves its cgroup behind.
     cgroup::remove(&plan.cgroup).map_err(|e| format!("failed to remove cgroup: {e}"))?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
         .map_err(|e| format!("failed to unshare mount namespace: {e}"))?;
-    let root_path = rootfs::mount(plan, run, None)?;
+    let root_path = rootfs::mount(plan, run_dir, None)?;
     if !matches!(action, FileAction::Export) {
         // Run copy-up first, as on container start, because it is skipped once the action has written to the volume.
         let image =

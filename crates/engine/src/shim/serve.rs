@@ -355,7 +355,7 @@ impl Server {
         self.container.started_at = Some(time);
         // Persist the start time for a daemon that restarts after the container has exited.
         let path = Path::new(file::STARTED);
-        let _ = swarm_disk::with_reserve(path, || fs::write(path, time.to_string()));
+        let _ = swarm_disk::with_reserved_space(path, || fs::write(path, time.to_string()));
         Ok(())
     }
 
@@ -416,7 +416,7 @@ fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
 /// notification. After a power loss, the container is treated as terminated by the reboot.
 pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
     let (partial, text) = (dir.join("exit.partial"), serde_json::to_vec(status)?);
-    swarm_disk::with_reserve(dir, || fs::write(&partial, &text))?;
+    swarm_disk::with_reserved_space(dir, || fs::write(&partial, &text))?;
     fs::rename(partial, dir.join(file::EXIT))
 }
 

@@ -13,7 +13,7 @@ mod isolation;
 mod lifecycle;
 mod mounts;
 mod node;
-mod power_cut;
+mod power_loss;
 mod restore;
 mod standalone;
 mod storage;

@@ -185,12 +185,12 @@ async fn unreadable_record_does_not_affect_container() {
     let Some(mut node) = node().await else { return };
     let container = node.run(sh("sleep 1000")).await;
     let record = node.config.root.join("containers").join(&container.id).join("record.json");
-    let backup = node.dir().join("aside");
+    let backup = node.dir().join("backup");
     std::fs::rename(&record, &backup).unwrap();
     // Force a read error, as a failing disk would.
     std::fs::create_dir(&record).unwrap();
     let error = Engine::open(node.config.clone()).await.err().unwrap().to_string();
-    assert!(error.starts_with(&format!("read {}: ", record.display())), "{error}");
+    assert!(error.starts_with(&format!("failed to read {}: ", record.display())), "{error}");
     std::fs::remove_dir(&record).unwrap();
     std::fs::rename(&backup, &record).unwrap();
     node.reopen().await;

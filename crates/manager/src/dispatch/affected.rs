@@ -154,7 +154,7 @@ impl Affected {
             self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
         Scope {
             all: false,
-            local: self.all_local || self.local.contains(node_id),
+            node_assignments: self.all_local || self.local.contains(node_id),
             leased: self.leased.contains(node_id),
             tasks: self.tasks.get(node_id).cloned().unwrap_or_default(),
             services: affected.map(|(id, _)| id.clone()).collect(),

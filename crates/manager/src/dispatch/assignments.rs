@@ -37,7 +37,7 @@ pub enum Key {
 pub(super) struct Scope {
     pub(super) all: bool,
     /// The node's tasks, secrets, configs, networks and tunnel secrets.
-    pub(super) local: bool,
+    pub(super) node_assignments: bool,
     /// Whether the node may have gained its first singleton or lost its last.
     pub(super) leased: bool,
     /// IDs of changed tasks that have no dependencies.
@@ -59,7 +59,7 @@ impl Scope {
 
     pub(super) fn merge(&mut self, other: Scope) {
         self.all |= other.all;
-        self.local |= other.local;
+        self.node_assignments |= other.node_assignments;
         self.leased |= other.leased;
         self.tasks.extend(other.tasks);
         self.services.extend(other.services);
@@ -73,8 +73,8 @@ impl Scope {
                 | Key::Config(_)
                 | Key::RegistryAuth(_)
                 | Key::Network(_)
-                | Key::Tunnel => self.local,
-                Key::Task(id) => self.local || self.tasks.contains(id),
+                | Key::Tunnel => self.node_assignments,
+                Key::Task(id) => self.node_assignments || self.tasks.contains(id),
                 Key::Endpoint(service_id, _) => self.services.contains(service_id),
             }
     }
@@ -97,11 +97,11 @@ pub(super) fn assignments_in_scope(
     let mut assignments = BTreeMap::new();
     let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
     tasks.filter(|task| task.node_id == node_id).for_each(|task| add_task(task, &mut assignments));
-    if !scope.all && !scope.local && scope.services.is_empty() {
+    if !scope.all && !scope.node_assignments && scope.services.is_empty() {
         return assignments;
     }
     let networks = node_networks(view, node);
-    if scope.all || scope.local {
+    if scope.all || scope.node_assignments {
         add_local(view, node, &networks, &mut assignments);
     }
     if scope.all {

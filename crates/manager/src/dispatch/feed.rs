@@ -41,15 +41,15 @@ async fn notify(shared: &Shared, changes: &Affected) {
             tokio::task::yield_now().await;
         }
         if changes.affects_session(&session.node_id) {
-            session.renew.notify_one();
+            session.message_changed.notify_one();
         }
         let _ = session.touch(changes.scope_for(&view, &session.node_id));
     }
     // Advance the caches so that they do not retain an old view and all of its tasks. If the lock is held, its holder
     // has just advanced them.
-    if let Ok(mut common) = shared.common.try_lock() {
+    if let Ok(mut cache) = shared.cache.try_lock() {
         let view = shared.store.view();
-        common.endpoints.advance(&view);
-        common.peers.advance(&view);
+        cache.endpoints.advance(&view);
+        cache.peers.advance(&view);
     }
 }

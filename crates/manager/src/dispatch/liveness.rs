@@ -27,7 +27,7 @@ pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
 const CHECKS_PER_PERIOD: u32 = 4;
 
 /// Returns the heartbeat period.
-pub(super) fn period(view: &View) -> Duration {
+pub(super) fn heartbeat_period(view: &View) -> Duration {
     let spec = view.cluster().and_then(|c| c.spec.as_ref());
     let configured = or_default(spec.and_then(|s| s.heartbeat_period.as_ref()), DEFAULT_PERIOD);
     configured.max(MIN_PERIOD).max(min_period(view.count::<Node>()))
@@ -40,14 +40,14 @@ fn min_period(nodes: usize) -> Duration {
 
 /// Returns how long a node is considered alive after a heartbeat.
 pub(super) fn grace(view: &View) -> Duration {
-    period(view) * MAX_MISSED
+    heartbeat_period(view) * MAX_MISSED
 }
 
 /// Marks unresponsive nodes down. Runs until the store fails permanently.
 pub(super) async fn watch(shared: &Shared) -> Result<(), DispatchError> {
     let mut missing_since: HashMap<String, Instant> = HashMap::new();
     loop {
-        let interval = period(&shared.store.view()) / CHECKS_PER_PERIOD;
+        let interval = heartbeat_period(&shared.store.view()) / CHECKS_PER_PERIOD;
         let due = Instant::now() + interval;
         tokio::time::sleep_until(due).await;
         // Extend the deadlines if this manager was too busy to process heartbeats.

@@ -9,7 +9,7 @@ use swarm_api::{
 use swarm_raft_store::{Transaction, View};
 
 use super::Shared;
-use super::liveness::{period, set_state};
+use super::liveness::{heartbeat_period, set_state};
 use super::session::Session;
 use super::validate_node;
 use super::validate_node::AddressConflict;
@@ -292,7 +292,7 @@ pub(super) fn session_message(
         root_ca_pem: root.map(trusted_roots).unwrap_or_default(),
         issuer: root.map(issuing_digest).unwrap_or_default(),
         data_path_port: cluster.map_or(0, |c| c.data_path_port),
-        heartbeat_period: Some(to_proto(period(view))),
+        heartbeat_period: Some(to_proto(heartbeat_period(view))),
         api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
         registry,
     })

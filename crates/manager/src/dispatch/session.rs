@@ -24,7 +24,7 @@ pub(super) struct Session {
     /// Canceled when the session is replaced, times out, or the leadership term expires.
     pub(super) closed: CancellationToken,
     /// Notified when the session message may have changed.
-    pub(super) renew: Notify,
+    pub(super) message_changed: Notify,
     /// Notified when assignments may have changed.
     pub(super) changed: Notify,
     /// Held only briefly and never across an await.
@@ -185,7 +185,7 @@ impl Sessions {
             node_id: node_id.to_owned(),
             remote,
             closed: term.child_token(),
-            renew: Notify::new(),
+            message_changed: Notify::new(),
             changed: Notify::new(),
             pending: Mutex::default(),
             settled: watch::Sender::new(0),

@@ -7,15 +7,15 @@ use swarm_api::{AssignmentsMessage, NodeState, SessionMessage};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use super::assignment_set::AssignmentSet;
 use super::assignments::{Scope, assignments_in_scope};
-use super::liveness::{RESTART_GRACE, period, update_states};
+use super::liveness::{RESTART_GRACE, heartbeat_period, update_states};
 use super::register::session_message;
-use super::sent::StreamState;
 use super::session::Session;
-use super::{Common, SESSION_INVALID, Shared};
+use super::{AssignmentCache, SESSION_INVALID, Shared};
 use crate::error::ApiError;
 
-/// Number of messages buffered per agent. More would only be stale.
+/// Number of messages buffered per agent. A larger buffer would only hold stale messages.
 pub(super) const BUFFER_SIZE: usize = 4;
 
 /// Sends the session message initially and on every change, until the session closes or the agent disconnects.
@@ -27,7 +27,7 @@ pub(super) async fn session(
     let mut last = None;
     loop {
         let (view, managers) = {
-            let Common { peers, .. } = &mut *shared.common.lock().await;
+            let AssignmentCache { peers, .. } = &mut *shared.cache.lock().await;
             let view = shared.store.view();
             peers.advance(&view);
             (view, peers.managers())
@@ -48,7 +48,7 @@ pub(super) async fn session(
             }
         }
         tokio::select! {
-            () = session.renew.notified() => {}
+            () = session.message_changed.notified() => {}
             () = session.closed.cancelled() => {
                 return send_final(&sender, Status::unavailable(SESSION_INVALID));
             }
@@ -91,7 +91,7 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
     session.disconnect(RESTART_GRACE);
     tokio::select! {
         () = session.closed.cancelled() => return,
-        () = tokio::time::sleep(period(&shared.store.view())) => {}
+        () = tokio::time::sleep(heartbeat_period(&shared.store.view())) => {}
     }
     let node = [session.node_id.clone()];
     let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
@@ -107,8 +107,8 @@ pub(super) async fn assignments(
     session: Arc<Session>,
     sender: mpsc::Sender<Result<AssignmentsMessage, Status>>,
 ) {
-    let mut sent = StreamState::new(session.version(), &session.node_id);
-    let first = complete_message(&shared, &session, &mut sent).await;
+    let mut assignment_set = AssignmentSet::new(session.version(), &session.node_id);
+    let first = complete_message(&shared, &session, &mut assignment_set).await;
     if push(&session, &sender, first).await != SendOutcome::Sent {
         return send_final(&sender, Status::unavailable(SESSION_INVALID));
     }
@@ -120,7 +120,7 @@ pub(super) async fn assignments(
             }
             () = sender.closed() => return,
         }
-        for message in incremental_messages(&shared, &session, &mut sent).await {
+        for message in incremental_messages(&shared, &session, &mut assignment_set).await {
             if push(&session, &sender, message).await != SendOutcome::Sent {
                 return send_final(&sender, Status::unavailable(SESSION_INVALID));
             }
@@ -131,26 +131,26 @@ pub(super) async fn assignments(
 async fn complete_message(
     shared: &Shared,
     session: &Session,
-    sent: &mut StreamState,
+    assignment_set: &mut AssignmentSet,
 ) -> AssignmentsMessage {
-    let Common { endpoints, peers } = &mut *shared.common.lock().await;
-    // The view read next includes all pending changes.
-    let (_, change) = session.take_pending();
+    let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
+    // Clear the pending changes first; the view below includes them.
+    let (_, change_seq) = session.take_pending();
     let view = shared.store.view();
     peers.advance(&view);
     let all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
-    let first = sent.complete(all, peers);
-    session.record_sent(sent.version(), change);
+    let first = assignment_set.complete(all, peers);
+    session.record_sent(assignment_set.version(), change_seq);
     first
 }
 
 async fn incremental_messages(
     shared: &Shared,
     session: &Session,
-    sent: &mut StreamState,
+    assignment_set: &mut AssignmentSet,
 ) -> Vec<AssignmentsMessage> {
-    let Common { endpoints, peers } = &mut *shared.common.lock().await;
-    let (mut scope, change) = session.take_pending();
+    let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
+    let (mut scope, change_seq) = session.take_pending();
     if scope.is_empty() {
         return Vec::new();
     }
@@ -158,11 +158,11 @@ async fn incremental_messages(
     peers.advance(&view);
     let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     // A different set of networks changes the endpoints and peer addresses.
-    if scope.local && !scope.all && sent.networks_differ(&desired) {
+    if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     }
-    let messages = sent.incremental(&scope, desired, peers);
-    session.record_sent(sent.version(), change);
+    let messages = assignment_set.incremental(&scope, desired, peers);
+    session.record_sent(assignment_set.version(), change_seq);
     messages
 }

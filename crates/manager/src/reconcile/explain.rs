@@ -21,7 +21,7 @@ pub(crate) fn explain(
     let pass = Pass::new(&cache, now, &mut no_ids);
     let mut cluster = scheduler_view(&pass);
     if let Some(task) = task {
-        cluster.remove_task(&task.node_id, &task.id);
+        cluster.release_task(&task.node_id, &task.id);
     }
     let (drivers, tasks) = (network_drivers(&pass), task.into_iter().collect::<Vec<_>>());
     let group = task_group(service, &tasks, &drivers);

@@ -111,13 +111,13 @@ fn place_tasks(
             Outcome::Unschedulable(reason) => Err(reason),
             Outcome::Preempt(preemption) => {
                 // All tasks have been placed, so the reservation can be released.
-                cluster.remove_task(&preemption.node_id, &task.id);
+                cluster.release_task(&preemption.node_id, &task.id);
                 Err(preempt(pass, service, &task, &preemption))
             }
             Outcome::Node(node_id) | Outcome::StopFirst { node_id, .. } => {
-                let claims = cluster.claims(&node_id, &task.id).to_vec();
+                let claims = cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
                 assign_to_node(pass, pools, service, &task, (&node_id, claims, &stop_first_reason))
-                    .inspect_err(|_| cluster.remove_task(&node_id, &task.id))
+                    .inspect_err(|_| cluster.release_task(&node_id, &task.id))
                     .map_err(|reason| predecessor::reclaim_address(pass, pools, &task, reason))
             }
         };
@@ -225,7 +225,7 @@ fn apply_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
 /// Reverts the pending changes and placements, restoring the scheduler view to the stored state.
 fn revert_pending(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
-        task.iter().for_each(|task| cluster.purge_task(task));
+        task.iter().for_each(|task| cluster.remove_task(task));
         pass.view.get::<Task>(id).into_iter().for_each(|task| cluster.put_task(task));
     }
     cluster.strategy = PlacementStrategy::default();

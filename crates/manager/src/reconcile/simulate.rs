@@ -79,7 +79,9 @@ impl SimulatedAgents {
         let view = store.view();
         let pending: Vec<String> = match self.pending.replace(Vec::new()) {
             Some(ids) => ids,
-            None => view.all::<Task>().filter(|t| t.is_on_node()).map(|t| t.id.clone()).collect(),
+            None => {
+                view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
+            }
         };
         let tasks = pending.iter().filter_map(|id| view.get::<Task>(id));
         let updates: Vec<(&str, TaskStatusUpdate)> = tasks
@@ -114,6 +116,6 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
         _ => TaskState::Shutdown,
     };
     let status = TaskStatus { state: state.into(), ..TaskStatus::default() };
-    let should_report = reachable && task.is_on_node() && state > task.state();
+    let should_report = reachable && task.occupies_node() && state > task.state();
     should_report.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
 }

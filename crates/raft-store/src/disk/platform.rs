@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_disk::{DiskSpace, with_reserve, writable_bytes};
+use swarm_disk::{DiskSpace, with_reserved_space, writable_bytes};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -42,8 +42,8 @@ impl Platform {
     pub(crate) fn open_log(&self, kind: Backend, dir: &Path) -> io::Result<Arc<dyn LogBackend>> {
         match self {
             Self::Host => {
-                let with_path = |e: io::Error| io::Error::other(format!("{}: {e}", dir.display()));
-                std::fs::create_dir_all(dir).map_err(with_path)?;
+                let dir_error = |e: io::Error| io::Error::other(format!("{}: {e}", dir.display()));
+                std::fs::create_dir_all(dir).map_err(dir_error)?;
                 backend::open(kind, dir)
             }
             #[cfg(feature = "simulation")]
@@ -67,8 +67,9 @@ impl Platform {
                     write(&mut file)?;
                     file.flush()
                 };
-                let result =
-                    with_reserve(dir, || swarm_disk::write_atomic_with(&path, 0o600, &mut fill));
+                let result = with_reserved_space(dir, || {
+                    swarm_disk::write_atomic_with(&path, 0o600, &mut fill)
+                });
                 result.map(drop).map_err(|e| with_path(&path, e))
             }
             #[cfg(feature = "simulation")]

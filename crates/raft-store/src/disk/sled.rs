@@ -21,9 +21,9 @@ pub(crate) struct Sled {
 impl Sled {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(DIR);
-        let database = sled::open(&path).map_err(|e| failed(&path, e))?;
-        let log = database.open_tree("log").map_err(|e| failed(&path, e))?;
-        let named = database.open_tree("named").map_err(|e| failed(&path, e))?;
+        let database = sled::open(&path).map_err(|e| io_error(&path, e))?;
+        let log = database.open_tree("log").map_err(|e| io_error(&path, e))?;
+        let named = database.open_tree("named").map_err(|e| io_error(&path, e))?;
         let backend = Self { database, log, named, path };
         backend.sync()?;
         File::open(dir)?.sync_all()?;
@@ -31,13 +31,15 @@ impl Sled {
     }
 
     fn io_error(&self, error: impl Display) -> io::Error {
-        failed(&self.path, error)
+        io_error(&self.path, error)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.database.flush().map_err(|e| self.failed(e))?;
-        File::open(self.path.join("db")).and_then(|f| f.sync_data()).map_err(|e| self.failed(e))?;
-        File::open(&self.path).and_then(|f| f.sync_all()).map_err(|e| self.failed(e))
+        self.database.flush().map_err(|e| self.io_error(e))?;
+        File::open(self.path.join("db"))
+            .and_then(|f| f.sync_data())
+            .map_err(|e| self.io_error(e))?;
+        File::open(&self.path).and_then(|f| f.sync_all()).map_err(|e| self.io_error(e))
     }
 
     fn remove(
@@ -46,14 +48,14 @@ impl Sled {
         range: impl std::ops::RangeBounds<Vec<u8>>,
     ) -> io::Result<()> {
         for key in self.log.range(range).keys() {
-            batch.remove(key.map_err(|e| self.failed(e))?);
+            batch.remove(key.map_err(|e| self.io_error(e))?);
         }
         Ok(())
     }
 
     /// Applies log records as a single batch, so that the log cannot have gaps. Named records use a separate batch.
     fn apply(&self, log: &mut sled::Batch) -> io::Result<()> {
-        self.log.apply_batch(std::mem::take(log)).map_err(|e| self.failed(e))
+        self.log.apply_batch(std::mem::take(log)).map_err(|e| self.io_error(e))
     }
 }
 
@@ -84,7 +86,7 @@ impl LogBackend for Sled {
                 Write::Set { name, record } => named.insert(name, record),
             }
         }
-        self.named.apply_batch(named).map_err(|e| self.failed(e))?;
+        self.named.apply_batch(named).map_err(|e| self.io_error(e))?;
         self.apply(&mut log)?;
         self.sync()
     }
@@ -93,8 +95,8 @@ impl LogBackend for Sled {
         let mut records = Vec::new();
         let mut bytes = 0;
         for row in self.log.range(key(from)..key(to)) {
-            let (index, record) = row.map_err(|e| self.failed(e))?;
-            let index = <[u8; 8]>::try_from(&*index).map_err(|e| self.failed(e))?;
+            let (index, record) = row.map_err(|e| self.io_error(e))?;
+            let index = <[u8; 8]>::try_from(&*index).map_err(|e| self.io_error(e))?;
             bytes += record.len();
             records.push((u64::from_be_bytes(index), record.to_vec()));
             if bytes >= limit {
@@ -105,7 +107,7 @@ impl LogBackend for Sled {
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let record = self.named.get(name).map_err(|e| self.failed(e))?;
+        let record = self.named.get(name).map_err(|e| self.io_error(e))?;
         Ok(record.map(|r| r.to_vec()))
     }
 

@@ -1,6 +1,6 @@
 //! Recently removed members. Their RPCs are rejected immediately, even if this replica has not applied the node's demotion yet.
 //!
-//! Entries expire, because the tables eventually reflect the demotion and a member may rejoin with the same ID.
+//! Entries expire, because the store eventually reflects the demotion and a member may rejoin with the same ID.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,10 +20,11 @@ pub(super) struct RemovedMembers(Mutex<HashMap<u64, Instant>>);
 impl RemovedMembers {
     /// Records the members that are in `before` but not in `after`.
     pub(super) fn record(&self, before: &[Member], after: &[Member]) {
-        let contains = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
+        let has_member = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
         let mut removed = self.0.lock();
-        removed.retain(|id, removed_at| removed_at.elapsed() < RETENTION && !contains(after, *id));
-        let departed = before.iter().filter(|m| !contains(after, m.raft_id));
+        removed
+            .retain(|id, removed_at| removed_at.elapsed() < RETENTION && !has_member(after, *id));
+        let departed = before.iter().filter(|m| !has_member(after, m.raft_id));
         removed.extend(departed.map(|m| (m.raft_id, Instant::now())));
     }
 

@@ -53,7 +53,11 @@ const DESIRED: [TaskState; 3] = [TaskState::Ready, TaskState::Running, TaskState
 fn step() -> impl Strategy<Value = Step> {
     let id_range = || 0..6_u8;
     let small_range = || 0..3_u8;
-    let source = prop_oneof![8 => Just(VersionSource::Now), 2 => Just(VersionSource::Before), 1 => Just(VersionSource::Never)];
+    let source = prop_oneof![
+        8 => Just(VersionSource::Now),
+        2 => Just(VersionSource::Before),
+        1 => Just(VersionSource::Never),
+    ];
     prop_oneof![
         2 => (id_range(), id_range()).prop_map(|(id, name)| Step::CreateSecret { id, name }),
         2 => (id_range(), id_range(), source)

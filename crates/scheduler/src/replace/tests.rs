@@ -101,14 +101,14 @@ fn shared_named_resource_is_freed_after_both_tasks() {
     cluster.put_task(&old);
     let outcome = replace_task(&mut cluster, (&spec, &[]), ("old", "a"), false);
     assert!(matches!(outcome, Outcome::StopFirst { .. }), "{outcome:?}");
-    assert_eq!(cluster.claims("a", "new"), [gpus(&["g0"])]);
-    cluster.remove_task("a", "old");
+    assert_eq!(cluster.assigned_generic_resources("a", "new"), [gpus(&["g0"])]);
+    cluster.release_task("a", "old");
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1).len(), 1);
     assert!(
         schedule_tasks(&mut cluster, &spec, &[], 1)[0].starts_with("no suitable node"),
         "GPU should still be reserved"
     );
-    cluster.remove_task("a", "new");
+    cluster.release_task("a", "new");
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1), ["a"]);
 }
 

@@ -198,7 +198,7 @@ fn put_task_is_idempotent_and_removal_frees_resources() {
     cluster.put_task(&existing);
     cluster.put_task(&existing);
     assert_eq!(cluster.node("a").unwrap().active_for_service("s1"), 1);
-    cluster.remove_task("a", "t");
+    cluster.release_task("a", "t");
     assert_eq!(cluster.node("a").unwrap().active_count(), 0);
     assert_eq!(schedule_tasks(&mut cluster, &reserving(50), &[], 1), ["a"]);
 }
@@ -230,8 +230,8 @@ fn named_resources_are_assigned_exclusively() {
     cluster.put_task(&existing);
     let reason = "no suitable node (insufficient resources on 1 node)";
     assert_eq!(schedule_tasks(&mut cluster, &requesting(2), &[], 2), ["a", reason]);
-    let claims: Vec<_> =
-        cluster.claims("a", "new0").iter().map(|c| (c.names.join(","), c.count)).collect();
+    let assigned = cluster.assigned_generic_resources("a", "new0");
+    let claims: Vec<_> = assigned.iter().map(|c| (c.names.join(","), c.count)).collect();
     assert_eq!(claims, [("A,C".to_owned(), 0), (String::new(), 1)]);
 }
 

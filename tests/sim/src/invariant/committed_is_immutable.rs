@@ -12,7 +12,7 @@ pub struct CommittedIsImmutable {
 }
 
 impl Invariant for CommittedIsImmutable {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
         let name = obs.host + 1;
         if obs.status.last.is_none_or(|(_, last)| last < commit_index) {

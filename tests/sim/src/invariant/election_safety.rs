@@ -23,7 +23,7 @@ impl ElectionSafety {
 }
 
 impl Invariant for ElectionSafety {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.status.is_leader {
             self.claim(obs.status.core_term, obs.status.raft_id)
         } else {

@@ -13,10 +13,10 @@ pub struct LeaderCompleteness {
 }
 
 impl Invariant for LeaderCompleteness {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let term = obs.status.core_term;
         if obs.status.is_leader && self.checked.insert(term) {
-            self.check(obs, term)?;
+            self.check_leader_log(obs, term)?;
         }
         let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
         let previous_commit = obs.before.status.committed.map_or(0, |(_, index)| index);
@@ -31,7 +31,7 @@ impl Invariant for LeaderCompleteness {
 }
 
 impl LeaderCompleteness {
-    fn check(&self, obs: &Observation<'_>, term: u64) -> Result<(), String> {
+    fn check_leader_log(&self, obs: &Observation<'_>, term: u64) -> Result<(), String> {
         let purged = obs.status.purged.map_or(0, |(_, index)| index);
         for (index, (entry_term, since)) in &self.committed {
             let is_required = *since < term && *index > purged;

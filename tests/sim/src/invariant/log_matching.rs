@@ -13,7 +13,7 @@ pub struct LogMatching {
 }
 
 impl Invariant for LogMatching {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         for entry in obs.new_entries {
             let key = (entry.index, entry.term);
             if *self.contents.entry(key).or_insert(entry.digest) != entry.digest {

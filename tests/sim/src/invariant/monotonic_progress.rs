@@ -6,7 +6,7 @@ use super::{Invariant, Observation};
 pub struct MonotonicProgress;
 
 impl Invariant for MonotonicProgress {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let (before, current) = (&obs.before.status, obs.status);
         let name = obs.host + 1;
         if current.committed < before.committed {

@@ -11,7 +11,7 @@ pub struct MonotonicTerm {
 }
 
 impl Invariant for MonotonicTerm {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let vote = (obs.status.term, obs.status.voted_for, obs.status.vote_committed);
         let before = self.votes.insert(obs.host, vote).unwrap_or_default();
         let name = obs.host + 1;

@@ -10,7 +10,7 @@ pub struct StateMachineSafety {
 }
 
 impl Invariant for StateMachineSafety {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let Some(digest) = obs.digest else { return Ok(()) };
         let version = obs.view.version();
         let (first, host) = *self.states.entry(version).or_insert((digest, obs.host));

@@ -18,7 +18,7 @@ pub struct LatestVersion<T> {
 }
 
 impl<T: StoreInvariant> Invariant for LatestVersion<T> {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() || obs.view.version() <= self.version {
             return Ok(());
         }

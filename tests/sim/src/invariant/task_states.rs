@@ -16,7 +16,7 @@ pub struct TaskStates {
 }
 
 impl Invariant for TaskStates {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() {
             return Ok(());
         }

@@ -56,7 +56,7 @@ impl Fixture {
     }
 
     fn check(&self, invariant: &mut impl Invariant) -> Result<(), String> {
-        invariant.obs(&Observation {
+        invariant.check(&Observation {
             host: self.host,
             before: &self.before,
             status: &self.status,

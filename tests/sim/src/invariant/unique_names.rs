@@ -12,7 +12,7 @@ use super::{Invariant, Observation};
 pub struct UniqueNames;
 
 impl Invariant for UniqueNames {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() {
             return Ok(());
         }

@@ -14,7 +14,7 @@ pub struct VersionMonotonic {
 }
 
 impl Invariant for VersionMonotonic {
-    fn obs(&mut self, obs: &Observation<'_>) -> Result<(), String> {
+    fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         if obs.digest.is_none() {
             return Ok(());
         }

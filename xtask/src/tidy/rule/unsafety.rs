@@ -3,7 +3,8 @@
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Packages that may use unsafe code. Two make system calls that have no safe binding, and the simulator overrides one.
+/// Packages that may use unsafe code. The engine and overlay-net make system calls that have no safe binding, and the
+/// simulator overrides a system call.
 const ALLOWED: [&str; 3] = ["crates/engine/", "crates/overlay-net/", "tests/sim/"];
 /// Maximum number of lines between the comment and the unsafe block. The enclosing statement may start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;

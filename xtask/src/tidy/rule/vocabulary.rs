@@ -1,5 +1,7 @@
 //! Rejects paraphrases of standard technical terms in code, file names and documentation.
 
+use std::sync::LazyLock;
+
 use crate::tidy::tree::TextFile;
 use crate::tidy::violation::Violation;
 
@@ -9,6 +11,19 @@ const EXTENSIONS: [&str; 7] = ["rs", "proto", "md", "js", "css", "py", "sh"];
 /// Lines of the form `phrase: replacement`. Phrases are in lower case and also match their plural.
 const PARAPHRASES: &str = include_str!("vocabulary.txt");
 
+/// A phrase and its replacement.
+type Entry = (&'static str, &'static str);
+
+/// Entries indexed by their first byte. Searching every line for every phrase is too slow in a debug build.
+static ENTRIES: LazyLock<[Vec<Entry>; 128]> = LazyLock::new(|| {
+    std::array::from_fn(|first| {
+        let entries = PARAPHRASES.lines().filter_map(|line| line.split_once(": "));
+        entries
+            .filter(|(phrase, _)| phrase.bytes().next().map(usize::from) == Some(first))
+            .collect()
+    })
+});
+
 /// Words that start a description of an item instead of naming it.
 const VAGUE_OPENINGS: [&str; 7] = ["What", "Who", "Whose", "Which", "How", "It", "Of"];
 
@@ -17,7 +32,6 @@ pub fn check(file: &TextFile) -> Vec<Violation> {
     if !EXTENSIONS.contains(&extension) {
         return Vec::new();
     }
-    let paraphrases: Vec<_> = PARAPHRASES.lines().filter_map(|l| l.split_once(": ")).collect();
     let mut violations = Vec::new();
     let mut previous = "";
     // Line 0 is the file name.
@@ -26,11 +40,8 @@ pub fn check(file: &TextFile) -> Vec<Violation> {
             let path = file.path.clone();
             violations.push(Violation { path, line, rule: "vocabulary", message });
         };
-        let normalized = normalize(text);
-        for (phrase, replacement) in &paraphrases {
-            if contains_phrase(&normalized, phrase) {
-                report(format!("replace \"{phrase}\" with: {replacement}"));
-            }
+        for (phrase, replacement) in find_paraphrases(text) {
+            report(format!("replace \"{phrase}\" with: {replacement}"));
         }
         let opening = doc_comment(text).filter(|_| doc_comment(previous).is_none());
         let opening = opening.and_then(|comment| comment.split_whitespace().next());
@@ -47,25 +58,41 @@ fn doc_comment(line: &str) -> Option<&str> {
     line.strip_prefix("///").or_else(|| line.strip_prefix("//!"))
 }
 
-/// Converts text to lower case with a space around each word. Splits `snake_case` and `CamelCase` identifiers.
-fn normalize(text: &str) -> String {
-    let mut normalized = String::from(" ");
-    let mut previous = ' ';
-    for c in text.chars() {
-        if c.is_uppercase() && previous.is_lowercase() {
-            normalized.push(' ');
+/// Returns the entries whose phrase occurs in `text`.
+fn find_paraphrases(text: &str) -> Vec<Entry> {
+    let normalized = normalize(text);
+    let mut matches = Vec::new();
+    let mut rest = normalized.as_str();
+    while let Some((word, tail)) = rest.split_once(' ') {
+        if let Some(entries) = word.bytes().next().and_then(|first| ENTRIES.get(usize::from(first)))
+        {
+            matches.extend(entries.iter().filter(|(phrase, _)| starts_with_phrase(rest, phrase)));
         }
-        normalized.push(if c.is_alphanumeric() { c.to_ascii_lowercase() } else { ' ' });
-        previous = c;
+        rest = tail;
     }
-    normalized + " "
+    matches
 }
 
-fn contains_phrase(normalized: &str, phrase: &str) -> bool {
-    normalized.match_indices(phrase).any(|(start, _)| {
-        let rest = &normalized[start + phrase.len()..];
-        normalized[..start].ends_with(' ') && (rest.starts_with(' ') || rest.starts_with("s "))
-    })
+/// Converts text to lower-case words that each end with a space. Splits `snake_case` and `CamelCase` identifiers.
+fn normalize(text: &str) -> String {
+    let mut normalized = String::new();
+    let mut previous = b' ';
+    for byte in text.bytes().chain([b' ']) {
+        let is_boundary = !byte.is_ascii_alphanumeric()
+            || byte.is_ascii_uppercase() && previous.is_ascii_lowercase();
+        if is_boundary && previous.is_ascii_alphanumeric() {
+            normalized.push(' ');
+        }
+        if byte.is_ascii_alphanumeric() {
+            normalized.push(char::from(byte.to_ascii_lowercase()));
+        }
+        previous = byte;
+    }
+    normalized
+}
+
+fn starts_with_phrase(text: &str, phrase: &str) -> bool {
+    text.strip_prefix(phrase).is_some_and(|rest| rest.starts_with(' ') || rest.starts_with("s "))
 }
 
 #[cfg(test)]

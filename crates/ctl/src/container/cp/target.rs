@@ -47,7 +47,7 @@ impl Target {
         Ok(Self { dir: dir.into_owned(), name })
     }
 
-    /// Returns whether the destination is inside `source`, assuming that both are in the same container.
+    /// Returns whether the destination is inside `source`, assuming that the same container holds both paths.
     pub fn is_within(&self, source: &str) -> bool {
         normalize(&Path::new(&self.dir).join(&self.name)).starts_with(normalize(Path::new(source)))
     }

@@ -23,10 +23,10 @@ pub struct LimitFlags {
     /// Limit the CPU CFS quota in microseconds
     #[arg(long, value_name = "N")]
     cpu_quota: Option<i64>,
-    /// CPUs in which to allow execution (e.g., 0-3,5)
+    /// CPUs that the container may use (e.g., 0-3,5)
     #[arg(long, value_name = "CPUS")]
     cpuset_cpus: Option<String>,
-    /// Memory nodes in which to allow execution
+    /// NUMA memory nodes that the container may use
     #[arg(long, value_name = "NODES")]
     cpuset_mems: Option<String>,
     /// Memory limit
@@ -35,10 +35,10 @@ pub struct LimitFlags {
     /// Memory soft limit
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     memory_reservation: Option<i64>,
-    /// Swap limit equal to memory plus swap (-1 for unlimited)
+    /// Combined memory and swap limit (-1 for unlimited)
     #[arg(long, value_name = "SIZE", allow_hyphen_values = true, value_parser = parse_swap)]
     memory_swap: Option<i64>,
-    /// Tune container memory swappiness (0 to 100)
+    /// Swappiness of the container's memory (0 to 100)
     #[arg(long, value_name = "N")]
     memory_swappiness: Option<i64>,
     /// Maximum number of processes (-1 for unlimited)
@@ -53,7 +53,7 @@ pub struct LimitFlags {
     /// Set a ulimit (repeatable)
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit: Vec<String>,
-    /// Tune the host's OOM preferences (-1000 to 1000)
+    /// OOM killer score adjustment (-1000 to 1000)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     oom_score_adj: Option<i64>,
 }

@@ -15,7 +15,7 @@ const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 #[derive(Args, Debug)]
 pub struct NetworkFlags {
     /// Connect the container to a local or attachable cluster network, "bridge", "host", "none" or "container:NAME"
-    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=..., repeatable)
+    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=...; repeatable)
     #[arg(long, visible_alias = "net", value_name = "NETWORK")]
     network: Vec<String>,
     /// Add an alias for the container on the first network (repeatable)
@@ -33,13 +33,13 @@ pub struct NetworkFlags {
     /// Add a link to another container (repeatable)
     #[arg(long, value_name = "CONTAINER[:NAME]")]
     link: Vec<String>,
-    /// Publish a port or port range to the node (format: [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL], repeatable)
+    /// Publish a port or port range to the node (format: [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL]; repeatable)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Publish all exposed ports to random ports
+    /// Publish each exposed port on a random node port
     #[arg(short = 'P', long)]
     publish_all: bool,
-    /// Expose a port or a range of ports (repeatable)
+    /// Mark a port or port range as exposed (repeatable)
     #[arg(long, value_name = "PORT[/PROTOCOL]")]
     expose: Vec<String>,
     /// Container hostname
@@ -48,16 +48,16 @@ pub struct NetworkFlags {
     /// Container domain name
     #[arg(long, value_name = "NAME")]
     domainname: Option<String>,
-    /// Add a custom host-to-IP mapping (repeatable)
+    /// Add an /etc/hosts entry (repeatable)
     #[arg(long, value_name = "NAME:IP")]
     add_host: Vec<String>,
-    /// Set a custom DNS server (repeatable)
+    /// Set a DNS server (repeatable)
     #[arg(long, value_name = "IP")]
     dns: Vec<IpAddr>,
     /// Set a DNS option (repeatable)
     #[arg(long, visible_alias = "dns-opt", value_name = "OPTION")]
     dns_option: Vec<String>,
-    /// Set a custom DNS search domain (repeatable)
+    /// Set a DNS search domain (repeatable)
     #[arg(long, value_name = "DOMAIN")]
     dns_search: Vec<String>,
 }

@@ -13,46 +13,46 @@ use crate::service::{parse_env, read_env_file};
 
 #[derive(Args, Debug)]
 pub struct ProcessFlags {
-    /// Set an environment variable (KEY alone uses the local value, repeatable)
+    /// Set an environment variable (KEY alone uses the local value; repeatable)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Read in a file of environment variables (repeatable)
+    /// Load environment variables from a file (repeatable)
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Overwrite the default ENTRYPOINT of the image ("" to clear it)
+    /// Replace the image's ENTRYPOINT ("" to clear it)
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Working directory inside the container
+    /// Working directory of the process
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Username or UID (format: NAME|UID[:GROUP|GID])
+    /// User to run as (format: NAME|UID[:GROUP|GID])
     #[arg(short, long)]
     user: Option<String>,
     /// Add a supplementary group (repeatable)
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Keep STDIN open and forward it to the container
+    /// Forward STDIN to the container's process
     #[arg(short, long)]
     pub interactive: bool,
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
     pub tty: bool,
-    /// Run an init process as PID 1 inside the container
+    /// Run an init process as PID 1 to reap zombies and relay signals
     #[arg(long)]
     init: bool,
     /// Set a container label (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Signal to stop the container
+    /// Signal that requests a graceful stop
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
-    /// Timeout (in seconds) to stop the container
+    /// Seconds between the stop signal and SIGKILL
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     stop_timeout: Option<i64>,
-    /// Logging driver for the container ("json-file", "local", "none")
+    /// Log driver ("json-file", "local", "none")
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Set a log driver option (e.g., max-size=10m, repeatable)
+    /// Set a log driver option (e.g., max-size=10m; repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
     #[command(flatten)]
@@ -62,25 +62,25 @@ pub struct ProcessFlags {
 /// Health check options.
 #[derive(Args, Debug)]
 struct HealthFlags {
-    /// Shell command to run to check health
+    /// Health check command, run in a shell
     #[arg(long, value_name = "COMMAND")]
     health_cmd: Option<String>,
-    /// Time between running the check
+    /// Interval between health checks
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_interval: Option<Duration>,
-    /// Maximum time to allow one check to run
+    /// Timeout for each health check
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_timeout: Option<Duration>,
     /// Start period during which failed checks are not counted
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_period: Option<Duration>,
-    /// Time between running the check during the start period
+    /// Health check interval within the start period
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_interval: Option<Duration>,
-    /// Consecutive failures needed to report unhealthy
+    /// Number of failed checks in a row that mark the container unhealthy
     #[arg(long, value_name = "N")]
     health_retries: Option<u32>,
-    /// Disable any container-specified HEALTHCHECK
+    /// Disable health checks, including the image's HEALTHCHECK
     #[arg(long)]
     no_healthcheck: bool,
 }

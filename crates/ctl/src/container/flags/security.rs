@@ -21,31 +21,31 @@ pub struct SecurityFlags {
     /// Set a security option (no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE; repeatable)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Add a host device to the container (format: /dev/PATH[:/dev/PATH[:rwm]], or VENDOR/CLASS=NAME for CDI; repeatable)
+    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]], or VENDOR/CLASS=NAME for CDI; repeatable)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
-    /// Add a rule to the cgroup allowed devices list (e.g., 'c 42:* rmw', repeatable)
+    /// Allow devices that match a cgroup rule (e.g., 'c 42:* rmw'; repeatable)
     #[arg(long, value_name = "RULE")]
     device_cgroup_rule: Vec<String>,
-    /// GPU devices to add to the container ("all", a count, or device=NAME)
+    /// GPUs that the container may use ("all", a count, or device=NAME)
     #[arg(long, value_name = "GPUS")]
     gpus: Option<String>,
     /// Set a kernel parameter (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl: Vec<String>,
-    /// PID namespace to use ("host", "container:NAME")
+    /// PID namespace mode ("host", "container:NAME")
     #[arg(long, value_name = "MODE")]
     pid: Option<String>,
-    /// IPC mode to use ("host", "private", "shareable", "none", "container:NAME")
+    /// IPC namespace mode ("host", "private", "shareable", "none", "container:NAME")
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
-    /// UTS namespace to use ("host")
+    /// UTS namespace mode ("host")
     #[arg(long, value_name = "MODE")]
     uts: Option<String>,
-    /// User namespace to use ("host")
+    /// User namespace mode ("host")
     #[arg(long, value_name = "MODE")]
     userns: Option<String>,
-    /// Cgroup namespace to use ("host", "private")
+    /// Cgroup namespace mode ("host", "private")
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<String>,
 }

@@ -10,22 +10,22 @@ use super::{list, set};
 
 #[derive(Args, Debug)]
 pub struct StorageFlags {
-    /// Mount a volume or host directory (format: [SOURCE:]TARGET[:ro], repeatable)
+    /// Mount a volume or host directory (format: [SOURCE:]TARGET[:ro]; repeatable)
     #[arg(short, long, value_name = "VOLUME")]
     volume: Vec<String>,
-    /// Attach a filesystem mount (format: type=volume|bind|tmpfs,source=...,target=..., repeatable)
+    /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...; repeatable)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_api::mount::parse_csv)]
     mount: Vec<Mount>,
-    /// Mount a tmpfs directory (format: TARGET[:OPTIONS], repeatable)
+    /// Mount a tmpfs directory (format: TARGET[:OPTIONS]; repeatable)
     #[arg(long, value_name = "TARGET")]
     tmpfs: Vec<String>,
-    /// Mount volumes from the specified container (repeatable)
+    /// Mount another container's volumes (repeatable)
     #[arg(long, value_name = "CONTAINER[:ro]")]
     volumes_from: Vec<String>,
-    /// Driver for volumes created for the container
+    /// Driver for newly created volumes
     #[arg(long, value_name = "DRIVER")]
     volume_driver: Option<String>,
-    /// Mount the container's root filesystem as read-only
+    /// Make the root filesystem read-only
     #[arg(long)]
     read_only: bool,
 }

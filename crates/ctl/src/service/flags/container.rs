@@ -20,33 +20,35 @@ const NO_DEVICE: &str = "none";
 /// Container options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ContainerFlags {
-    /// Working directory inside the container
+    /// Working directory of the process
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Username or UID (format: NAME|UID[:GROUP|GID])
+    /// User to run as (format: NAME|UID[:GROUP|GID])
     #[arg(short, long)]
     user: Option<String>,
     /// Container hostname
     #[arg(long)]
     hostname: Option<String>,
-    /// Overwrite the default ENTRYPOINT of the image, using shell quoting ("" clears it and requires a command, RESET
-    /// restores the default)
+    /// Replace the image's ENTRYPOINT, using shell quoting ("" clears it and requires a command, RESET restores the default)
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
-    /// Use an init inside each service container to forward signals and reap processes
+    /// Run an init process as PID 1 to reap zombies and relay signals
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     init: Option<bool>,
     /// Allocate a pseudo-TTY
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true",
           require_equals = true)]
+    #[arg(value_name = "true|false")]
     tty: Option<bool>,
-    /// Mount the container's root filesystem as read only
+    /// Make the root filesystem read-only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     read_only: Option<bool>,
-    /// Signal to stop the container
+    /// Signal that requests a graceful stop
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
-    /// Time to wait before force killing a container (default 10s)
+    /// Time between the stop signal and SIGKILL (default: 10s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     stop_grace_period: Option<Duration>,
     /// Add Linux capabilities
@@ -58,35 +60,35 @@ pub struct ContainerFlags {
     /// Security options (no-new-privileges[=false], seccomp=FILE|unconfined|builtin, apparmor=PROFILE|unconfined|default)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// User namespace to use: "host" (container root is root on the node), "private" (container users are unprivileged
-    /// on the node), "auto" (private if possible) or "default" (see 'update --default-userns')
+    /// User namespace mode: "host" (container root is root on the node), "private" (container users are unprivileged on the
+    /// node), "auto" (private if possible) or "default" (see 'swarmctl update --default-userns')
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     userns: Option<Userns>,
     /// Docker API access for containers that mount /var/run/docker.sock: "full" (root access to every node),
-    /// "read-only", "off" (the container is not started) or "default" (see 'update --default-docker-socket')
+    /// "read-only", "off" (the container is not started) or "default" (see 'swarmctl update --default-docker-socket')
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     docker_socket: Option<DockerSocket>,
     /// Give the container all capabilities and host devices (equivalent to root on the node)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     privileged: Option<bool>,
-    /// Add a host device to the container (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; "none" removes
-    /// all devices)
+    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; "none" removes all devices)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
-    /// PID namespace to use
+    /// PID namespace mode
     #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
     pid: Option<String>,
-    /// IPC namespace to use
+    /// IPC namespace mode
     #[arg(long, value_name = "MODE", value_parser = ["host", "private"])]
     ipc: Option<String>,
-    /// Tune host's OOM preferences (-1000 to 1000)
+    /// OOM killer score adjustment (-1000 to 1000)
     #[arg(long, value_name = "N", allow_negative_numbers = true,
           value_parser = clap::value_parser!(i64).range(-1000..=1000))]
     oom_score_adj: Option<i64>,
 }
 
 impl ContainerFlags {
-    /// Applies the specified options to `container`.
+    /// Updates `container` with the specified options.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
         let string_fields = [
             (&self.workdir, &mut container.dir),

@@ -12,26 +12,27 @@ const MIN_DURATION: Duration = Duration::from_millis(1);
 /// Health check options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct HealthFlags {
-    /// Shell command to run to check health
+    /// Health check command, run in a shell
     #[arg(long, value_name = "COMMAND")]
     health_cmd: Option<String>,
-    /// Time between running the check (default 30s)
+    /// Interval between health checks (default: 30s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_interval: Option<Duration>,
-    /// Maximum time to allow one check to run (default 30s)
+    /// Timeout for each health check (default: 30s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_timeout: Option<Duration>,
-    /// Start period for the container to initialize before failures are counted (default 0s)
+    /// Start period during which failed checks are not counted (default: 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_period: Option<Duration>,
-    /// Time between running the check during the start period (default 5s)
+    /// Health check interval within the start period (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     health_start_interval: Option<Duration>,
-    /// Consecutive failures needed to report unhealthy (default 3)
+    /// Number of failed checks in a row that mark the container unhealthy (default: 3)
     #[arg(long, value_name = "N")]
     health_retries: Option<u32>,
-    /// Disable any container-specified HEALTHCHECK
+    /// Disable health checks, including the image's HEALTHCHECK
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
     no_healthcheck: Option<bool>,
 }
 
@@ -50,7 +51,7 @@ impl HealthFlags {
         all.into_iter().filter_map(|(name, duration)| duration.map(|t| (name, t))).collect()
     }
 
-    /// Applies the specified options to `container`.
+    /// Updates `container` with the specified options.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
         if self.no_healthcheck == Some(true) {
             if self.has_options() {

@@ -17,19 +17,19 @@ enum ConcurrencyFlag {
 /// Job options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct JobFlags {
-    /// Number of job tasks to run concurrently (default equal to --replicas)
+    /// Limit on a job's concurrent tasks (default: the value of --replicas)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_concurrent: Option<u64>,
     /// Run the job on a cron schedule, e.g. "*/5 * * * *" ("" removes the schedule)
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
-    /// Time zone of the schedule, e.g. Europe/Berlin (default UTC)
+    /// Time zone of the schedule, e.g. Europe/Berlin (default: UTC)
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
-    /// Action when a scheduled run is due while a previous run is active (default "forbid")
+    /// Action when a scheduled run is due while a previous run is active (default: forbid)
     #[arg(long, value_enum, value_name = "POLICY")]
     concurrency: Option<ConcurrencyFlag>,
-    /// Number of finished runs to retain for a scheduled job (default 5)
+    /// Number of finished runs to retain for a scheduled job (default: 5)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     history: Option<u32>,
 }

@@ -36,16 +36,16 @@ enum Order {
 /// Restart options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RestartFlags {
-    /// Restart when condition is met (default "any")
+    /// Condition under which tasks are restarted (default: any)
     #[arg(long, value_enum, value_name = "CONDITION")]
     restart_condition: Option<Condition>,
-    /// Delay between restart attempts (default 5s)
+    /// Delay between restart attempts (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_delay: Option<Duration>,
-    /// Maximum number of restarts before giving up (0 = unlimited)
+    /// Limit on restart attempts (0 = unlimited)
     #[arg(long, value_name = "N")]
     restart_max_attempts: Option<u64>,
-    /// Window used to evaluate the restart policy (0s = unbounded)
+    /// Period over which restart attempts are counted (0s = unbounded)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_window: Option<Duration>,
 }
@@ -81,22 +81,22 @@ impl RestartFlags {
 /// Rolling update options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RolloutFlags {
-    /// Maximum number of tasks updated simultaneously (0 to update all) (default 1)
+    /// Number of tasks to update in parallel (0 = all; default: 1)
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
-    /// Delay between updates (default 0s)
+    /// Delay between updates (default: 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_delay: Option<Duration>,
-    /// Duration after each task update to monitor for failure (default 5s)
+    /// Time to watch each updated task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_monitor: Option<Duration>,
-    /// Action on update failure (default "pause")
+    /// Action on update failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
     update_failure_action: Option<Action>,
-    /// Failure rate to tolerate during an update, from 0 to 1 (default 0)
+    /// Fraction of tasks that may fail in an update, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
-    /// Update order (default "stop-first")
+    /// Update order (default: stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
     update_order: Option<Order>,
 }
@@ -123,22 +123,22 @@ impl RolloutFlags {
 /// Rollback options.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RollbackPolicyFlags {
-    /// Maximum number of tasks rolled back simultaneously (0 to roll back all) (default 1)
+    /// Number of tasks to roll back in parallel (0 = all; default: 1)
     #[arg(long, value_name = "N")]
     rollback_parallelism: Option<u64>,
-    /// Delay between task rollbacks (default 0s)
+    /// Delay between task rollbacks (default: 0s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_delay: Option<Duration>,
-    /// Duration after each task rollback to monitor for failure (default 5s)
+    /// Time to watch each rolled-back task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_monitor: Option<Duration>,
-    /// Action on rollback failure (default "pause")
+    /// Action on rollback failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
     rollback_failure_action: Option<RollbackAction>,
-    /// Failure rate to tolerate during a rollback, from 0 to 1 (default 0)
+    /// Fraction of tasks that may fail in a rollback, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     rollback_max_failure_ratio: Option<f32>,
-    /// Rollback order (default "stop-first")
+    /// Rollback order (default: stop-first)
     #[arg(long, value_enum, value_name = "ORDER")]
     rollback_order: Option<Order>,
 }

@@ -14,7 +14,7 @@ pub struct ResourceFlags {
     /// Limit memory
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     limit_memory: Option<i64>,
-    /// Limit maximum number of processes (0 = unlimited)
+    /// Maximum number of processes (0 = unlimited)
     #[arg(long, value_name = "N")]
     limit_pids: Option<i64>,
     /// Reserve CPUs

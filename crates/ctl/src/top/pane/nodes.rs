@@ -27,7 +27,7 @@ pub const COLUMNS: &[Column] = &[
 
 pub fn rows(state: &State) -> Vec<Row> {
     let mut tasks = BTreeMap::<&str, u64>::new();
-    for task in state.tasks.values().filter(|task| task.is_on_node()) {
+    for task in state.tasks.values().filter(|task| task.occupies_node()) {
         *tasks.entry(&task.node_id).or_default() += 1;
     }
     let row = |node: &Node| {

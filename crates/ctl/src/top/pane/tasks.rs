@@ -47,7 +47,7 @@ impl Selection {
             Scope::Service(service) => task.service_id == *service,
             Scope::Node(node) => task.node_id == *node,
         };
-        in_scope && (self.include_terminated || task.should_run() || task.is_on_node())
+        in_scope && (self.include_terminated || task.should_run() || task.occupies_node())
     }
 }
 

@@ -94,7 +94,7 @@ impl View {
     }
 }
 
-/// Returns the action that follows the logs of a service or task.
+/// Returns the action that follows service or task logs.
 fn logs(id: &str, has_tty: bool) -> Action {
     let raw = has_tty.then_some("--raw");
     let args = ["service", "logs", "--follow", "--tail", LOG_TAIL].into_iter().chain(raw);

@@ -33,7 +33,7 @@ struct AttachOptions {
     stdin: bool,
     stdout: bool,
     stderr: bool,
-    framing: LogFormat,
+    format: LogFormat,
     /// Detach key sequence. Set only if the container has a TTY.
     detach_keys: Option<DetachKeys>,
 }
@@ -58,7 +58,7 @@ pub async fn attach(
         stdin: query.flag("stdin") && container.spec().stdin,
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
-        framing: LogFormat::new(has_tty, version),
+        format: LogFormat::new(has_tty, version),
         detach_keys: has_tty.then_some(keys),
     };
     // Attach before responding, because the client may start the container as soon as it receives the response.
@@ -69,10 +69,10 @@ pub async fn attach(
         None => {
             let frames =
                 logs.chain(stream::once(output_frames(attachment, options.clone())).flatten());
-            Ok(options.framing.response_with_body(api.stream(frames)))
+            Ok(options.format.response_with_body(api.stream(frames)))
         }
         Some(upgrade) => {
-            let content_type = options.framing.content_type();
+            let content_type = options.format.content_type();
             let session = AttachSession { engine: api.engine().clone(), container, options };
             Ok(upgrade.accept(content_type, |client| session.run(client, logs, attachment)))
         }
@@ -89,19 +89,19 @@ fn log_frames(
     let (stdout, stderr) =
         (attach_options.stdout && include_logs, attach_options.stderr && include_logs);
     let options = LogOptions { stdout, stderr, ..LogOptions::default() };
-    let (lines, framing) = (api.engine().logs(&container.id, options)?, attach_options.framing);
+    let (lines, format) = (api.engine().logs(&container.id, options)?, attach_options.format);
     Ok(lines.filter_map(move |line| {
         let frame = line.ok().filter(|_| include_logs).map(|line| {
             let end: &[u8] = if line.partial { b"" } else { b"\n" };
-            encode_frame(framing, line.stream, &[&line.data, end])
+            encode_frame(format, line.stream, &[&line.data, end])
         });
         std::future::ready(frame)
     }))
 }
 
-fn encode_frame(framing: LogFormat, stream: LogStream, parts: &[&[u8]]) -> Bytes {
+fn encode_frame(format: LogFormat, stream: LogStream, parts: &[&[u8]]) -> Bytes {
     let mut frame = Vec::new();
-    framing.write_frame(&mut frame, if stream == LogStream::Stderr { 2 } else { 1 }, parts);
+    format.write_frame(&mut frame, if stream == LogStream::Stderr { 2 } else { 1 }, parts);
     frame.into()
 }
 
@@ -128,7 +128,7 @@ impl AttachOptions {
             let (stream, bytes) = output.next().await?;
             let is_selected = if stream == LogStream::Stderr { self.stderr } else { self.stdout };
             if is_selected {
-                return Some(encode_frame(self.framing, stream, &[&bytes]));
+                return Some(encode_frame(self.format, stream, &[&bytes]));
             }
         }
     }

@@ -74,27 +74,27 @@ pub async fn start_attached(
     api: &Api,
     exec: Arc<Exec>,
     size: TerminalSize,
-    framing: LogFormat,
+    format: LogFormat,
     upgrade: Option<UpgradeRequest>,
 ) -> Result<Response> {
     exec.start()?;
     let Some(upgrade) = upgrade else {
         let session = open_session(api, &exec, size, !has_attached_streams(&exec)).await?.0;
-        let frames = stream::unfold(Output { session, exec, framing }, |mut output| async move {
+        let frames = stream::unfold(Output { session, exec, format }, |mut output| async move {
             let frame = output.next().await?;
             Some((frame, output))
         });
-        return Ok(framing.response_with_body(api.stream(frames)));
+        return Ok(format.response_with_body(api.stream(frames)));
     };
     let (api, mut guard) = (api.clone(), StartedExec(Some(exec)));
     // The Docker SDK for Python drops data that arrives with the response headers, so start the command after sending them.
-    Ok(upgrade.accept(framing.content_type(), move |client| async move {
+    Ok(upgrade.accept(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
         match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
             Ok((session, input)) => {
-                forward_streams(client, Output { session, exec, framing }, input).await
+                forward_streams(client, Output { session, exec, format }, input).await
             }
-            Err(error) => send_error(client, framing, &error).await,
+            Err(error) => send_error(client, format, &error).await,
         }
     }))
 }
@@ -104,15 +104,15 @@ pub async fn start_then_attach(
     api: &Api,
     exec: Arc<Exec>,
     size: TerminalSize,
-    framing: LogFormat,
+    format: LogFormat,
     upgrade: UpgradeRequest,
 ) -> Result<Response> {
     exec.start()?;
     let (session, input) = open_session(api, &exec, size, !has_attached_streams(&exec)).await?;
     let mut guard = StartedExec(Some(exec));
-    Ok(upgrade.accept(framing.content_type(), move |client| async move {
+    Ok(upgrade.accept(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
-        forward_streams(client, Output { session, exec, framing }, input).await;
+        forward_streams(client, Output { session, exec, format }, input).await;
     }))
 }
 
@@ -132,9 +132,9 @@ impl Drop for StartedExec {
 }
 
 /// Writes a start error to the stream, because clients print the stream but show only the status of an error response.
-async fn send_error(mut client: TokioIo<Upgraded>, framing: LogFormat, error: &EngineError) {
+async fn send_error(mut client: TokioIo<Upgraded>, format: LogFormat, error: &EngineError) {
     let mut frame = Vec::new();
-    framing.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
+    format.write_frame(&mut frame, 1, &[error.to_string().as_bytes(), b"\r\n"]);
     let _ = client.write_all(&frame).await;
     let _ = client.shutdown().await;
 }
@@ -143,7 +143,7 @@ async fn send_error(mut client: TokioIo<Upgraded>, framing: LogFormat, error: &E
 struct Output {
     session: Session,
     exec: Arc<Exec>,
-    framing: LogFormat,
+    format: LogFormat,
 }
 
 impl Output {
@@ -168,7 +168,7 @@ impl Output {
                 || (stream == 2 && config.stderr)
             {
                 let mut frame = Vec::new();
-                self.framing.write_frame(&mut frame, stream, &[&bytes]);
+                self.format.write_frame(&mut frame, stream, &[&bytes]);
                 return Some(frame.into());
             }
         }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
-use super::{DOCUMENT_TIMEOUT_FACTOR, READ_TIMEOUT, response};
+use super::{READ_TIMEOUT, REQUEST_TIMEOUT_FACTOR, response};
 
 /// Maximum size of a token response in bytes. Tokens are typically a few kilobytes.
 const MAX_TOKEN_RESPONSE_BYTES: u64 = 64 * 1024;
@@ -138,9 +138,9 @@ fn parse_challenge(header: &str) -> Option<Challenge> {
     })
 }
 
-/// Returns whether `to` is a loopback or link-local endpoint, such as a cloud metadata service, that differs from
-/// `from`. Registries must not direct the daemon to such endpoints. This also applies to local registries, because
-/// containers can publish ports on this node.
+/// Returns whether `to` is loopback or link-local and has a different address or port than `from`. Registries must not
+/// direct the daemon to such endpoints, for example a cloud metadata service. A registry on localhost is not exempt,
+/// because it may be a container's published port.
 pub fn is_local_redirect(from: &Url, to: &Url) -> bool {
     let endpoint = |url: &Url| (local_address(url), url.port_or_known_default());
     local_address(to).is_some() && endpoint(from) != endpoint(to)
@@ -194,7 +194,7 @@ async fn request_token(
 }
 
 async fn send(request: RequestBuilder) -> Result<Response, AuthError> {
-    let response = request.timeout(READ_TIMEOUT * DOCUMENT_TIMEOUT_FACTOR).send().await;
+    let response = request.timeout(READ_TIMEOUT * REQUEST_TIMEOUT_FACTOR).send().await;
     response.map_err(AuthError::Transport)
 }
 
@@ -255,7 +255,7 @@ mod tests {
         let challenge = "Bearer realm=\"http://127.0.0.1:1/admin\",service=\"s\"";
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         let url = Url::parse("https://r.example/v2/").unwrap();
-        let denied = authorize(&Client::new(), &url, &headers, None, "").await.unwrap_err();
-        assert!(matches!(denied, AuthError::Failed(reason) if reason.contains("local address")));
+        let error = authorize(&Client::new(), &url, &headers, None, "").await.unwrap_err();
+        assert!(matches!(error, AuthError::Failed(reason) if reason.contains("local address")));
     }
 }

@@ -41,7 +41,7 @@ impl Registry {
     /// Returns whether the blob exists in the repository.
     pub async fn has_blob(&self, digest: &str) -> Result<bool> {
         let request = self.http.head(format!("{}/blobs/{digest}", self.url));
-        match self.send(request.timeout(self.document_timeout)).await {
+        match self.send(request.timeout(self.request_timeout)).await {
             Err(ImageError::NotInRegistry { .. }) => Ok(false),
             response => response.map(|_| true),
         }
@@ -56,7 +56,7 @@ impl Registry {
         on_progress: impl Fn(u64) + Send + Sync + 'static,
     ) -> Result<()> {
         let request = self.http.post(format!("{}/blobs/uploads/", self.url));
-        let response = self.send(request.timeout(self.document_timeout)).await?;
+        let response = self.send(request.timeout(self.request_timeout)).await?;
         // Upload the blob in a single request, which all registries support.
         let mut uploaded = 0;
         let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(content), CHUNK_SIZE);
@@ -86,7 +86,7 @@ impl Registry {
     ) -> Result<()> {
         let name = digest.or(self.reference.tag.as_deref()).unwrap_or_default();
         let request = self.http.put(format!("{}/manifests/{name}", self.url));
-        let request = request.header(CONTENT_TYPE, media_type).timeout(self.document_timeout);
+        let request = request.header(CONTENT_TYPE, media_type).timeout(self.request_timeout);
         self.send(request.body(manifest)).await.map(drop)
     }
 

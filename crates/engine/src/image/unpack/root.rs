@@ -143,15 +143,10 @@ impl LayerRoot {
     }
 
     /// Creates a symlink, FIFO or device node.
-    pub(super) fn create_node(
-        &mut self,
-        path: &EntryPath,
-        meta: &Meta,
-        create_node: &Node,
-    ) -> Result<()> {
+    pub(super) fn create_node(&mut self, path: &EntryPath, meta: &Meta, node: &Node) -> Result<()> {
         let (parent, name) = self.remove_existing(path)?;
         let mode = Mode::from_bits_truncate(meta.mode);
-        let result = match create_node {
+        let result = match node {
             Node::Symlink(target) => symlinkat(OsStr::from_bytes(target), parent, name),
             Node::Fifo => mknodat(parent, name, SFlag::S_IFIFO, mode, 0),
             Node::Char((major, minor)) => mknodat(
@@ -173,7 +168,7 @@ impl LayerRoot {
         let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
         let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
         with_entry(path, "set the owner of", chown_result)?;
-        if !matches!(create_node, Node::Symlink(_)) {
+        if !matches!(node, Node::Symlink(_)) {
             // No other process writes to this directory, so the name still refers to the new node.
             let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
             with_entry(path, "set the mode of", chmod_result)?;

@@ -14,10 +14,14 @@ use crate::shim::user_namespace::UserNamespace;
 /// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
 const MAX_OPTIONS_LEN: usize = 4000;
 
-/// Mounts the layers and the writable directory at `run/rootfs`. The overlay is `volatile` because data outside volumes
+/// Mounts the layers and the writable directory at `run_dir/rootfs`. The overlay is `volatile` because data outside volumes
 /// need not survive a node crash.
-pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<PathBuf, String> {
-    let target = run.join("rootfs");
+pub fn mount(
+    plan: &Plan,
+    run_dir: &Path,
+    userns: Option<&UserNamespace>,
+) -> Result<PathBuf, String> {
+    let target = run_dir.join("rootfs");
     let (upper, work) = (plan.dir.join("upper"), plan.dir.join("work"));
     for dir in [&target, &upper, &work] {
         fs::create_dir_all(dir)
@@ -33,7 +37,7 @@ pub fn mount(plan: &Plan, run: &Path, userns: Option<&UserNamespace>) -> Result<
     copy_root_metadata(plan, &upper);
     let (mut parent, lowers) = lower_dirs(&plan.layers);
     if let Some(userns) = userns {
-        parent = Some(map_layers(parent.as_deref(), run, userns)?);
+        parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
     }
     let options = format!(
         "lowerdir={lowers},upperdir={},workdir={},volatile",
@@ -97,11 +101,11 @@ fn escape_path(path: &Path) -> Result<String, String> {
 /// Creates an ID-mapped mount of the layers' parent directory.
 fn map_layers(
     parent: Option<&Path>,
-    run: &Path,
+    run_dir: &Path,
     userns: &UserNamespace,
 ) -> Result<PathBuf, String> {
     let parent = parent.ok_or("image layers have no common parent directory")?;
-    let target = run.join("layers");
+    let target = run_dir.join("layers");
     fs::create_dir_all(&target)
         .and_then(|()| {
             let users = userns.mapping(parent);

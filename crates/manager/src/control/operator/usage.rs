@@ -109,7 +109,7 @@ pub fn task_usage(spec: Option<&TaskSpec>) -> Usage {
 pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
     grace.is_some_and(|grace| time::to_std(grace) > MAX_UNMETERED_STOP_GRACE)
-        && task.is_on_node()
+        && task.occupies_node()
         && !task.should_run()
         && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
 }

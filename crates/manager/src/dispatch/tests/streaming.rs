@@ -12,9 +12,9 @@ use swarm_raft_store::View;
 
 use super::*;
 use crate::dispatch::affected::Affected;
+use crate::dispatch::assignment_set::AssignmentSet;
 use crate::dispatch::assignments::{Scope, assignments_in_scope};
 use crate::dispatch::peer_list::PeerList;
-use crate::dispatch::sent::StreamState;
 use crate::reconcile::tests::property::{Event, NODES, apply_event, cases, event};
 use crate::reconcile::tests::{on_network, publish, set_update_config};
 
@@ -72,7 +72,7 @@ impl Table {
     fn complete(view: &View, node: &str) -> Table {
         let (mut table, mut peers) = (Table::default(), PeerList::default());
         peers.advance(view);
-        table.apply(StreamState::new(0, node).complete(node_assignments(view, node), &mut peers));
+        table.apply(AssignmentSet::new(0, node).complete(node_assignments(view, node), &mut peers));
         assert!(!table.peers.contains_key(node), "node should not be its own peer");
         table
     }
@@ -184,21 +184,21 @@ async fn slow_agent_converges_with_fewer_messages() {
 /// Applies commits to all nodes, like `feed` and `stream`.
 struct Followers {
     events: Subscription,
-    common: Common,
-    nodes: BTreeMap<&'static str, (StreamState, Table)>,
+    cache: AssignmentCache,
+    nodes: BTreeMap<&'static str, (AssignmentSet, Table)>,
 }
 
 impl Followers {
     fn new(world: &World) -> Followers {
-        let (mut nodes, mut common) = (BTreeMap::new(), Common::default());
-        common.peers.advance(&world.store.view());
+        let (mut nodes, mut cache) = (BTreeMap::new(), AssignmentCache::default());
+        cache.peers.advance(&world.store.view());
         for node in NODES {
-            let (mut sent, mut table) = (StreamState::new(0, node), Table::default());
+            let (mut assignment_set, mut table) = (AssignmentSet::new(0, node), Table::default());
             let all = node_assignments(&world.store.view(), node);
-            table.apply(sent.complete(all, &mut common.peers));
-            nodes.insert(node, (sent, table));
+            table.apply(assignment_set.complete(all, &mut cache.peers));
+            nodes.insert(node, (assignment_set, table));
         }
-        Followers { events: world.store.subscribe(), common, nodes }
+        Followers { events: world.store.subscribe(), cache, nodes }
     }
 
     fn follow(&mut self, world: &World) {
@@ -207,19 +207,20 @@ impl Followers {
         while let Some(commit) = self.events.next().now_or_never() {
             commit.unwrap().changes.iter().for_each(|change| affected.record(&view, change));
         }
-        let Common { endpoints, peers } = &mut self.common;
+        let AssignmentCache { endpoints, peers } = &mut self.cache;
         peers.advance(&view);
-        for (node, (sent, table)) in &mut self.nodes {
+        for (node, (assignment_set, table)) in &mut self.nodes {
             let mut scope = affected.scope_for(&view, node);
             let is_notified =
                 affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id == node));
             assert!(is_notified || scope.is_empty(), "{node} was not notified of {scope:?}");
             let mut desired = assignments_in_scope(&view, endpoints, node, &scope);
-            if scope.local && !scope.all && sent.networks_differ(&desired) {
+            if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
                 scope = Scope::all();
                 desired = assignments_in_scope(&view, endpoints, node, &scope);
             }
-            sent.incremental(&scope, desired, peers).into_iter().for_each(|m| table.apply(m));
+            let messages = assignment_set.incremental(&scope, desired, peers);
+            messages.into_iter().for_each(|m| table.apply(m));
             let all = node_assignments(&view, node);
             assert_eq!(Table::normalize(&table.items), Table::normalize(&all), "{node}");
             assert_eq!(table.peers, Table::complete(&view, node).peers, "{node}");

@@ -18,7 +18,7 @@ pub(crate) fn enforce(pass: &mut Pass<'_>, node_id: &str, services: &mut BTreeSe
         return;
     }
     // Tasks that the node has not admitted yet do not use its resources.
-    let live = pass.tasks_of_node(node_id).filter(|t| t.is_on_node() && t.should_run());
+    let live = pass.tasks_of_node(node_id).filter(|t| t.occupies_node() && t.should_run());
     let mut live: Vec<&Task> = live.collect();
     live.sort_by_key(|t| (pass.age_rank(t), &t.id));
     // Older tasks have priority for resources.
@@ -50,7 +50,7 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
     let is_predecessor = |t: &Task| {
         t.id != task.id
             && t.node_id == task.node_id
-            && t.is_on_node()
+            && t.occupies_node()
             && Slot::for_task(t) == Slot::for_task(task)
     };
     task.desired_state() == TaskState::Ready

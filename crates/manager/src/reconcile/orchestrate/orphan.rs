@@ -15,7 +15,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.
 pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wake: &mut Wake) {
     let mut orphaned = Vec::new();
-    for task in pass.tasks_of_service(service_id).filter(|t| t.is_on_node()) {
+    for task in pass.tasks_of_service(service_id).filter(|t| t.occupies_node()) {
         match pass.node(&task.node_id).and_then(orphan_deadline) {
             Some(time) if time > pass.now => wake.request_at(time),
             Some(_) => orphaned.push(task.id.clone()),

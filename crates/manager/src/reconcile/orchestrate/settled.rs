@@ -46,7 +46,7 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns whether the change is only normal progress toward the running state.
 pub(crate) fn is_progress(old: &Task, new: &Task) -> bool {
-    old.is_on_node() && new.is_on_node() && eq_ignoring_status(old, new)
+    old.occupies_node() && new.occupies_node() && eq_ignoring_status(old, new)
 }
 
 /// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.

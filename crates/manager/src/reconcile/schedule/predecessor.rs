@@ -35,7 +35,7 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut Group<'d>) {
 /// Returns whether the task is active on a healthy node.
 fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run()
-        && task.is_on_node()
+        && task.occupies_node()
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 

@@ -90,7 +90,7 @@ fn find_affinities<'d>(pass: &'d Pass<'_>, group: &Group<'d>) -> BTreeMap<&'d st
         let old = last
             .get(&Slot::for_task(new))
             .filter(|_| new.consecutive_failures < MAX_AFFINITY_FAILURES)?;
-        let is_stopping = old.is_on_node()
+        let is_stopping = old.occupies_node()
             && !old.should_run()
             && NodeCondition::for_task(pass, old) == NodeCondition::Healthy;
         let is_releasing = is_stopping && stop_deadline(pass, old) > pass.now;

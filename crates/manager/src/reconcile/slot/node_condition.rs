@@ -50,7 +50,7 @@ pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
 
 /// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
 pub(crate) fn may_run(pass: &Pass<'_>, task: &Task) -> bool {
-    task.is_on_node() && !is_node_lost(pass, task)
+    task.occupies_node() && !is_node_lost(pass, task)
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
     }
     let last_contact = match pass.node(&task.node_id) {
         _ if task.state() == TaskState::Orphaned => status_at(task),
-        _ if !task.is_on_node() => return None,
+        _ if !task.occupies_node() => return None,
         None => pass.now,
         Some(node) if node.is_down() => {
             let since = node.status.as_ref().and_then(|s| s.since.as_ref());

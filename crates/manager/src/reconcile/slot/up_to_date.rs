@@ -40,7 +40,7 @@ pub(crate) fn meets_constraints(node: &Node, spec: &TaskSpec) -> bool {
 /// Compares the endpoint settings that affect the task: host-mode ports, PROXY protocol ports and the ingress network
 /// attachment. Other endpoint changes do not require a new task.
 fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    if !task.is_on_node() {
+    if !task.occupies_node() {
         return true;
     }
     let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);

@@ -447,8 +447,7 @@ fn is_stopping(world: &World, task: &Task) -> bool {
     tasks.iter().find(|t| t.id == task.id).unwrap().desired_state() >= TaskState::Shutdown
 }
 
-/// Sets up a half-finished update of two tasks in which the new task failed and its replacement has not started. Returns
-/// the remaining old task.
+/// Half-updates two tasks so that the new task has failed and its replacement has not started. Returns the old task.
 fn with_one_serving_task(config: UpdateConfig) -> (World, Task) {
     let mut world = world(2, UpdateConfig { monitor: seconds(1), delay: seconds(10), ..config });
     world.set_image("web", "app:2");

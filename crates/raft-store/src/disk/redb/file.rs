@@ -14,7 +14,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use swarm_disk::{DiskSpace, is_full, with_reserve};
+use swarm_disk::{DiskSpace, is_full, with_reserved_space};
 
 /// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log size that is allowed on
 /// a full disk.
@@ -67,7 +67,7 @@ impl FullDiskPolicy {
         let can_wait =
             || start.elapsed() < Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
         loop {
-            let result = with_reserve(path, &mut write);
+            let result = with_reserved_space(path, &mut write);
             let waiting = result.as_ref().is_err_and(is_full) && can_wait();
             if self.waiting.swap(waiting, Ordering::AcqRel) != waiting {
                 tracing::warn!(path = %path.display(), waiting,

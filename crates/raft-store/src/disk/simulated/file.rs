@@ -107,12 +107,12 @@ impl VolatileFile {
         image
     }
 
-    fn with_state<T>(&self, with_state: impl FnOnce(&mut State) -> T) -> io::Result<T> {
+    fn with_state<T>(&self, f: impl FnOnce(&mut State) -> T) -> io::Result<T> {
         let mut state = self.state();
         if state.powered_off {
             Err(io::Error::other("simulated power loss"))
         } else {
-            Ok(with_state(&mut state))
+            Ok(f(&mut state))
         }
     }
 }

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// Default interval between heartbeats.
+pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(150);
+/// Default election timeout range, chosen so that writes resume within 2 s of a leader failure.
+pub(crate) const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
+    (Duration::from_millis(1000), Duration::from_millis(1500));
 /// Maximum election timeout, as a multiple of the base timeout.
 const MAX_TIMEOUT_FACTOR: u32 = 4;
 /// Maximum number of times that the delay between failed elections doubles.

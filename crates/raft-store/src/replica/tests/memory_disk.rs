@@ -71,12 +71,12 @@ impl MemoryDisk {
         image
     }
 
-    fn with_state<T>(&self, with_state: impl FnOnce(&mut State) -> T) -> io::Result<T> {
+    fn with_state<T>(&self, f: impl FnOnce(&mut State) -> T) -> io::Result<T> {
         let mut state = self.0.lock();
         let remaining_ops = state.remaining_ops.checked_sub(1);
         state.remaining_ops =
             remaining_ops.ok_or_else(|| io::Error::other("simulated power loss"))?;
-        Ok(with_state(&mut state))
+        Ok(f(&mut state))
     }
 }
 

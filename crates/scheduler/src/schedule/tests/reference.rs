@@ -31,7 +31,7 @@ fn spec(params: &ServiceParams) -> TaskSpec {
 /// Returns the node for the next task of the group.
 fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<String> {
     let requirements = Requirements::new(
-        crate::Demand::new(group.service_id, group.spec, group.ports),
+        crate::Reservation::new(group.service_id, group.spec, group.ports),
         group.spec,
         &group.network_drivers,
     );
@@ -55,7 +55,7 @@ fn next_node(cluster: &ClusterView, group: &Group<'_>, now: i64) -> Option<Strin
         eligible.retain(|id| path(id)[depth] == value);
     }
     let binpack =
-        cluster.strategy == PlacementStrategy::Binpack && requirements.demand.memory_bytes > 0;
+        cluster.strategy == PlacementStrategy::Binpack && requirements.reservation.memory_bytes > 0;
     // Ties are broken by node ID.
     let rank = |id: &&&str| {
         let info = &cluster.nodes[**id];
@@ -73,11 +73,12 @@ fn schedule_naive(
 ) -> Vec<Option<String>> {
     let mut chosen = Vec::new();
     for group in groups {
-        let demand = Arc::new(crate::Demand::new(group.service_id, group.spec, group.ports));
+        let reservation =
+            Arc::new(crate::Reservation::new(group.service_id, group.spec, group.ports));
         for task in &group.tasks {
             let node_id = next_node(cluster, group, now);
             if let Some(info) = node_id.as_ref().and_then(|id| cluster.info_mut(id)) {
-                info.reserve(task.task_id, &demand);
+                info.reserve(task.task_id, &reservation);
             }
             chosen.push(node_id);
         }

@@ -19,9 +19,8 @@ fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.task.as_mut().unwrap().container.as_mut().unwrap()
 }
 
-fn set_ports(spec: &mut ServiceSpec, mode: EndpointMode, set_ports: Vec<PortConfig>) {
-    spec.endpoint =
-        Some(EndpointSpec { mode: mode.into(), ports: set_ports, ..EndpointSpec::default() });
+fn set_ports(spec: &mut ServiceSpec, mode: EndpointMode, ports: Vec<PortConfig>) {
+    spec.endpoint = Some(EndpointSpec { mode: mode.into(), ports, ..EndpointSpec::default() });
 }
 
 fn port(published: u32) -> PortConfig {

@@ -19,7 +19,7 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 /// State of one assignments stream.
 #[derive(Debug)]
-pub(super) struct StreamState {
+pub(super) struct AssignmentSet {
     node_id: String,
     digests: BTreeMap<Key, u64>,
     /// Number of the last peer list change sent.
@@ -27,10 +27,10 @@ pub(super) struct StreamState {
     version: u64,
 }
 
-impl StreamState {
+impl AssignmentSet {
     /// Creates the state for a new stream that continues from `version` of the session's previous stream.
-    pub(super) fn new(version: u64, node_id: &str) -> StreamState {
-        StreamState { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
+    pub(super) fn new(version: u64, node_id: &str) -> AssignmentSet {
+        AssignmentSet { node_id: node_id.to_owned(), digests: BTreeMap::new(), peers: 0, version }
     }
 
     /// Returns the version of the last message.
@@ -74,7 +74,8 @@ impl StreamState {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
         let is_stale = |key: &&Key| scope.covers(key) && !desired.contains_key(*key);
-        let removed: Vec<Key> = if scope.all || scope.local || !scope.services.is_empty() {
+        let removed: Vec<Key> = if scope.all || scope.node_assignments || !scope.services.is_empty()
+        {
             self.digests.keys().rev().filter(is_stale).cloned().collect()
         } else {
             let tasks = scope.tasks.iter().map(|id| Key::Task(id.clone()));

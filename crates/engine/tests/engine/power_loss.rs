@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use swarm_disk::PowerCutRecorder;
+use swarm_disk::PowerLossRecorder;
 use swarm_engine::Phase;
 
 use crate::node::{Node, node, sh};
@@ -15,7 +15,7 @@ async fn power_loss_preserves_existing_containers() {
     let old = node.run(sh("exit 3")).await;
     node.wait(&old).await;
     let containers = node.config.root.join("containers");
-    let recorder = PowerCutRecorder::record(&containers, &node.dir().join("cuts"));
+    let recorder = PowerLossRecorder::record(&containers, &node.dir().join("cuts"));
     // Restart one container and create another.
     node.engine.start(&old.id).await.unwrap();
     node.wait(&old).await;

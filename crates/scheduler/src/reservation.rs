@@ -4,7 +4,7 @@ use swarm_api::{PortConfig, PublishMode, ResourceRequirements, Resources, Task, 
 
 /// Reservations and host-mode ports of one task.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Demand {
+pub struct Reservation {
     pub(crate) service_id: String,
     pub(crate) nano_cpus: i64,
     pub(crate) memory_bytes: i64,
@@ -14,12 +14,12 @@ pub struct Demand {
     pub(crate) host_ports: Vec<(i32, u32)>,
 }
 
-impl Demand {
-    /// Computes the demand of a task of `service_id` from its spec and published ports.
-    pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Demand {
+impl Reservation {
+    /// Computes the reservation of a task of `service_id` from its spec and published ports.
+    pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Reservation {
         let reserved = spec.resources.as_ref().and_then(reservations);
         let host = |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
-        Demand {
+        Reservation {
             service_id: service_id.to_owned(),
             nano_cpus: reserved.map_or(0, |r| r.nano_cpus),
             memory_bytes: reserved.map_or(0, |r| r.memory_bytes),
@@ -28,12 +28,12 @@ impl Demand {
         }
     }
 
-    /// Computes the demand of a stored task.
-    pub fn from_task(task: &Task) -> Demand {
+    /// Computes the reservation of a stored task.
+    pub fn from_task(task: &Task) -> Reservation {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         match &task.spec {
-            Some(spec) => Demand::new(&task.service_id, spec, ports),
-            None => Demand { service_id: task.service_id.clone(), ..Demand::default() },
+            Some(spec) => Reservation::new(&task.service_id, spec, ports),
+            None => Reservation { service_id: task.service_id.clone(), ..Reservation::default() },
         }
     }
 }

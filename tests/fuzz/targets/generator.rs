@@ -9,9 +9,9 @@ use aws_lc_rs::digest::{SHA256, digest};
 use tar::{EntryType, Header};
 
 /// Entry separator. The next lower byte value is the field separator.
-pub const END: u8 = 0xff;
+pub const SEPARATOR: u8 = 0xff;
 /// Entry separator for an archive that contains nested archives.
-pub const OUTER_END: u8 = 0xfd;
+pub const OUTER_SEPARATOR: u8 = 0xfd;
 /// Placeholder for the digest of the first file. Subsequent byte values refer to subsequent files.
 const FIRST_DIGEST: u8 = 0xf5;
 /// Entry type for a nested archive.
@@ -25,14 +25,14 @@ const LINK_OFFSET: usize = 157;
 const FIELD_LEN: usize = 100;
 
 /// Builds the archive, without trailing zero blocks.
-pub fn archive(sketch: &[u8], end: u8) -> Vec<u8> {
+pub fn archive(input: &[u8], separator: u8) -> Vec<u8> {
     let (mut archive, mut digests): (Vec<u8>, Vec<String>) = Default::default();
-    for entry in sketch.split(|byte| *byte == end) {
-        let mut parts = entry.splitn(4, |byte| *byte == end - 1);
+    for entry in input.split(|byte| *byte == separator) {
+        let mut parts = entry.splitn(4, |byte| *byte == separator - 1);
         let mut part = || parts.next().unwrap_or_default();
         let (head, name, link, content) = (part(), part(), part(), part());
         let content = match head.first() {
-            Some(&ARCHIVE) if end != END => self::archive(content, END),
+            Some(&ARCHIVE) if separator != SEPARATOR => self::archive(content, SEPARATOR),
             _ => with_digests(content, &digests),
         };
         digests.push(sha256_hex(&content));

@@ -2,7 +2,7 @@
 //!
 //! [`write_atomic_with`](crate::write_atomic_with) and [`rename`](crate::rename) report their steps to this module.
 //! While a directory is being recorded, each step copies it in the state that a power loss could produce, with unsynced
-//! files empty or truncated. Requires the `power-cuts` feature.
+//! files empty or truncated. Requires the `power-loss` feature.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -22,11 +22,11 @@ struct Recording {
 
 /// Records the writes to one directory.
 #[must_use]
-pub struct PowerCutRecorder {
+pub struct PowerLossRecorder {
     dir: PathBuf,
 }
 
-impl PowerCutRecorder {
+impl PowerLossRecorder {
     /// Starts recording. Each step of a write under `dir` creates a copy of `dir` in `output_dir`.
     pub fn record(dir: &Path, output_dir: &Path) -> Self {
         let (dir, output_dir) = (dir.to_owned(), output_dir.to_owned());
@@ -103,11 +103,11 @@ mod tests {
     use crate::{rename, write_atomic};
 
     #[test]
-    fn power_cut_leaves_old_or_new_content() {
+    fn power_loss_leaves_old_or_new_content() {
         let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let path = dir.path().join("record");
         write_atomic(&path, 0o600, b"old").unwrap();
-        let recorder = PowerCutRecorder::record(dir.path(), copies.path());
+        let recorder = PowerLossRecorder::record(dir.path(), copies.path());
         write_atomic(&path, 0o600, b"new").unwrap();
         rename(&path, &dir.path().join("renamed")).unwrap();
         let content = |copy: &PathBuf| {
