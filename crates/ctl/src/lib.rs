@@ -45,7 +45,7 @@ mod stack;
 mod system;
 mod table;
 mod target;
-mod tasks;
+mod task_list;
 mod template;
 mod terminal;
 mod top;

@@ -5,10 +5,10 @@ mod diff;
 mod events;
 pub mod format;
 mod map;
-mod node;
-mod service;
+mod node_details;
+mod service_details;
 mod services;
-mod task;
+mod task_details;
 
 pub use self::diff::PageContent;
 use crate::cluster::Cluster;
@@ -59,9 +59,9 @@ impl View {
         match self {
             Self::Map => map::render(cluster),
             Self::Services => services::render(cluster),
-            Self::Service(name) => service::render(cluster, name),
-            Self::Node(id) => node::render(cluster, id),
-            Self::Task(id) => task::render(cluster, id),
+            Self::Service(name) => service_details::render(cluster, name),
+            Self::Node(id) => node_details::render(cluster, id),
+            Self::Task(id) => task_details::render(cluster, id),
             Self::Events => events::render(cluster),
         }
     }

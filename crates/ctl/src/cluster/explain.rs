@@ -11,7 +11,7 @@ use crate::client::{Client, call};
 use crate::listing::{Column, Listing, TableFlags};
 use crate::natural_sort::natural_cmp;
 use crate::output;
-use crate::tasks::{capitalize, waiting_reason};
+use crate::task_list::{capitalize, waiting_reason};
 use swarm_docker_types::task::state;
 
 const COLUMNS: &[Column] = &[

@@ -11,7 +11,7 @@ use super::find;
 use crate::client::{Client, call};
 use crate::error::interrupted;
 use crate::output;
-use crate::tasks::reason;
+use crate::task_list::reason;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a blocked drain is reported as an error.

@@ -7,7 +7,7 @@ use swarm_api::Node;
 use super::find;
 use crate::client::Client;
 use crate::inspect::PrettyFlags;
-use crate::tasks::capitalize;
+use crate::task_list::capitalize;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
 /// Options for `node inspect`.

@@ -13,7 +13,7 @@ use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
-use crate::tasks::capitalize;
+use crate::task_list::capitalize;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
 const COLUMNS: &[Column] = &[

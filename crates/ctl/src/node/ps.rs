@@ -7,7 +7,7 @@ use swarm_api::ListTasksRequest;
 use super::find;
 use crate::client::Client;
 use crate::error::join_errors;
-use crate::tasks::{self, TaskFlags};
+use crate::task_list::{self, TaskFlags};
 
 /// Options for `node ps`.
 #[derive(Args, Debug)]
@@ -32,7 +32,7 @@ impl PsFlags {
         }
         if !node_ids.is_empty() {
             let request = ListTasksRequest { node_ids, ..ListTasksRequest::default() };
-            tasks::print_tasks(client, &self.tasks, request).await?;
+            task_list::print_tasks(client, &self.tasks, request).await?;
         }
         join_errors(errors)
     }

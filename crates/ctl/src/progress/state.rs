@@ -7,7 +7,7 @@ use swarm_api::{
     RestartCondition, RestartPolicy, Service, ServiceCounts, Task, TaskState, UpdateState, defaults,
 };
 
-use crate::tasks::reason;
+use crate::task_list::reason;
 
 /// Extra time for the manager, which monitors the tasks for the same period and may finish slightly later.
 const MONITOR_GRACE: Duration = Duration::from_secs(2);

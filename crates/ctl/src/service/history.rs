@@ -11,7 +11,7 @@ use super::find;
 use crate::age::ago;
 use crate::client::Client;
 use crate::listing::{Column, ListFlags, Listing};
-use crate::tasks::without_digest;
+use crate::task_list::without_digest;
 use swarm_docker_types::history::{Version, versions};
 
 const COLUMNS: &[Column] =

@@ -12,7 +12,7 @@ use crate::filter::{Filter, FilterKeys, FilterSet};
 use crate::labels;
 use crate::listing::{Column, ListFlags, Listing};
 use crate::natural_sort::natural_cmp;
-use crate::tasks::without_digest;
+use crate::task_list::without_digest;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),

@@ -7,7 +7,7 @@ use swarm_api::ListTasksRequest;
 use super::find;
 use crate::client::Client;
 use crate::error::{is_not_found, join_errors};
-use crate::tasks::{self, TaskFlags};
+use crate::task_list::{self, TaskFlags};
 
 /// Options for `service ps`.
 #[derive(Args, Debug)]
@@ -34,7 +34,7 @@ impl PsFlags {
         }
         if !service_ids.is_empty() {
             let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
-            tasks::print_tasks(client, &self.tasks, request).await?;
+            task_list::print_tasks(client, &self.tasks, request).await?;
         }
         join_errors(errors)
     }

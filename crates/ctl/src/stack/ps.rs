@@ -6,7 +6,7 @@ use swarm_api::ListTasksRequest;
 
 use super::{list_stack_services, validate_name};
 use crate::client::Client;
-use crate::tasks::{self, TaskFlags};
+use crate::task_list::{self, TaskFlags};
 
 /// Options for `stack ps`.
 #[derive(Args, Debug)]
@@ -28,6 +28,6 @@ impl PsFlags {
         }
         let service_ids = services.into_iter().map(|s| s.id).collect();
         let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
-        tasks::print_tasks(client, &self.tasks, request).await
+        task_list::print_tasks(client, &self.tasks, request).await
     }
 }

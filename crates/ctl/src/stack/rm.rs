@@ -19,7 +19,7 @@ use crate::client::{Client, call};
 use crate::error::{is_not_found, join_errors};
 use crate::natural_sort::natural_cmp;
 use crate::output;
-use crate::tasks::hostnames;
+use crate::task_list::hostnames;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before progress is printed if stdout is not a terminal.

@@ -6,7 +6,7 @@ use swarm_api::{Node, Service, Task, TaskState};
 use swarm_docker_types::{node, service, task};
 
 use super::table::Highlight;
-use crate::tasks::reason;
+use crate::task_list::reason;
 
 /// An entry in the Events pane.
 #[derive(Clone, Debug, PartialEq, Eq)]

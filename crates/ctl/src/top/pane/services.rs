@@ -10,7 +10,7 @@ use swarm_docker_types::service::update_state;
 use swarm_docker_types::task::state as state_name;
 
 use super::{cpu_cell, memory_cell};
-use crate::tasks::{reason, waiting_reason, without_digest};
+use crate::task_list::{reason, waiting_reason, without_digest};
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Highlight, Row};
 

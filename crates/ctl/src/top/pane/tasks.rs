@@ -7,7 +7,7 @@ use swarm_docker_types::task::state as state_name;
 
 use super::{cpu_cell, memory_cell};
 use crate::age::ago;
-use crate::tasks::{capitalize, waiting_reason, without_digest};
+use crate::task_list::{capitalize, waiting_reason, without_digest};
 use crate::top::event::task_highlight;
 use crate::top::state::State;
 use crate::top::table::{Cell, Column, Highlight, Row};

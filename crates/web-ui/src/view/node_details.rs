@@ -9,7 +9,7 @@ use swarm_docker_types::node::role;
 use super::PageContent;
 use super::format::size;
 use super::map::{state_badges, usage};
-use super::task::{Column, table};
+use super::task_details::{Column, table};
 use crate::cluster::{Cluster, created_index};
 
 const NANOS_PER_CPU: i64 = 1_000_000_000;

@@ -7,7 +7,7 @@ use swarm_docker_types::display::{ports, without_digest};
 use super::PageContent;
 use super::format::time;
 use super::services::{placement_summary, replica_count, status_badges};
-use super::task::{Column, table};
+use super::task_details::{Column, table};
 use crate::cluster::Cluster;
 use crate::cluster::service_status::ServiceStatus;
 
